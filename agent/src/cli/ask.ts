@@ -2,11 +2,9 @@
 import { createInterface } from 'node:readline'
 import { Option } from 'commander'
 import { firstWarnings, lossRefusal } from '../platform/strict.ts'
-import { type Finding, findingText, GUARD_REFUSED } from '../types/rules/guards.ts'
-import { answerError, parseBody } from './client.ts'
+import { GUARD_REFUSED } from '../types/rules/guards.ts'
 import { CommandError, EXIT, failure } from './command-error.ts'
 import type { Context } from './context.ts'
-import type { Answer } from './endpoint.ts'
 
 export interface YesOption {
   readonly yes?: boolean | undefined
@@ -32,7 +30,7 @@ export async function confirmLosses(
 ): Promise<void> {
   const { checks, preview } = context
   if (losses.length === 0) return
-  const mayGoOn = checks.isForced || (preview ? !(await checks.isStrict()) : mayAsk(context, {}))
+  const mayGoOn = checks.isForced || (preview ? !(await checks.isStrict()) : mayAsk(context))
   if (!mayGoOn)
     throw new CommandError(EXIT.failed, lossRefusal(losses, override), {
       status: 409,
@@ -41,30 +39,7 @@ export async function confirmLosses(
   checks.warn(firstWarnings(losses))
   if (checks.isForced) return
   if (preview) checks.warn([`without --preview, a script needs ${override} for this`])
-  await askTerminal(context, 'Go on?', {})
-}
-
-/** Returns the findings by which a response refuses a change. */
-export function refusingFindings(answer: Answer): Finding[] {
-  if (answer.status !== 409 || answerError(answer).code !== GUARD_REFUSED) return []
-  return parseBody<{ findings: Finding[] }>(answer).findings.filter(({ refuses }) => refuses)
-}
-
-/**
- * Sends a request. If the agent refuses it only for losses, and the user accepts them, sends it again with `force`.
- * @throws CommandError
- */
-export async function sendConfirmed(
-  context: Context,
-  send: (force: boolean) => Promise<Answer>,
-  describe: (finding: Finding) => string = findingText,
-): Promise<Answer> {
-  const answer = await send(false)
-  const refusing = refusingFindings(answer)
-  if (refusing.length === 0 || refusing.some(({ severity }) => severity !== 'confirm'))
-    return answer
-  await confirmLosses(context, refusing.map(describe))
-  return send(true)
+  await askTerminal(context, 'Go on?')
 }
 
 /** For a command that changes all keys with a prefix. @throws CommandError */
@@ -75,17 +50,13 @@ export function confirmEmptyPrefix(context: Context, prefix: string): Promise<vo
 
 export const ALL_KEYS_OPTION = ['--yes', 'accept an empty prefix, which covers all keys'] as const
 
-export function mayAsk({ stdin, stderr, preview }: Context, { yes }: YesOption): boolean {
-  return !yes && !preview && stdin.isTTY === true && stderr.isTTY === true
+export function mayAsk({ stdin, stderr, preview }: Context): boolean {
+  return !preview && stdin.isTTY === true && stderr.isTTY === true
 }
 
 /** @param question a sentence, such as `Remove the site shop.example?` @throws CommandError unless the operator agrees */
-export async function askTerminal(
-  context: Context,
-  question: string,
-  options: YesOption,
-): Promise<void> {
-  if (!mayAsk(context, options)) return
+export async function askTerminal(context: Context, question: string): Promise<void> {
+  if (!mayAsk(context)) return
   const response = await askLine(context, `${question} [y/N]`)
   if (!/^y(?:es)?$/i.test(response)) throw failure('nothing was changed')
 }

@@ -321,7 +321,7 @@ async function turnBackupsOff(context: Context, options: YesOption): Promise<voi
   if (schedule === null)
     return reportChange(context, { summary: ['unchanged: no backups are scheduled'] })
   const folder = storageLocationText(schedule.place, series ?? '')
-  await askTerminal(context, `Stop making backups to ${folder}?`, options)
+  if (!options.yes) await askTerminal(context, `Stop making backups to ${folder}?`)
   if (!context.preview)
     await context.client.expect({ method: 'DELETE', path: SCHEDULE_PATH, repeatable: true })
   const line = `${did(context, 'stop')} the backups; those in ${folder} stay until you delete them`

@@ -75,7 +75,7 @@ async function takeover(context: Context, options: Options): Promise<void> {
   // `changed` is false if this node has already taken over.
   if (plan.changed && !context.preview) {
     const preview = takeoverSummaryLines({ preview: true }, plan).join('\n')
-    await askTerminal(context, `${preview}\nLet ${plan.node} take over?`, options)
+    if (!options.yes) await askTerminal(context, `${preview}\nLet ${plan.node} take over?`)
     const request = jsonRequest('POST', TAKEOVER_PATH, { node: plan.node, force })
     const done = parseBody<TakeoverPlan>(await client.expect({ ...request, repeatable: true }))
     // If a response was lost, the repeated request finds the takeover done and returns `changed:

@@ -137,12 +137,12 @@ async function importFields(
 /** @throws unless the deployment was refused because it replaces data, and the operator agrees to that */
 async function agreeToReplace(context: Context, error: unknown): Promise<void> {
   if (!(error instanceof CommandError) || error.code !== DATA_EXISTS) throw error
-  if (!mayAsk(context, {}))
+  if (!mayAsk(context))
     throw new CommandError(EXIT.failed, `${error.message}; to replace the data, add --yes`, {
       status: 409,
       code: DATA_EXISTS,
     })
-  await askTerminal(context, `${error.message}.\nReplace the data on all nodes?`, {})
+  await askTerminal(context, `${error.message}.\nReplace the data on all nodes?`)
 }
 
 function changeText(context: Context, deployed: Deployed, { file, from }: DeployRequest): string {

@@ -47,7 +47,7 @@ async function askToRun(context: Context, timers: string): Promise<boolean> {
     context.checks.warn([unchosen])
     return true
   }
-  if (!mayAsk(context, {})) throw failure(unchosen)
+  if (!mayAsk(context)) throw failure(unchosen)
   const response = await askLine(context, `${timers}.\nRun them, or drop them? [run/drop]`)
   if (!/^(?:run|drop)$/i.test(response)) throw failure('nothing was changed')
   return response.toLowerCase() === 'run'

@@ -6,14 +6,14 @@
  * it.
  */
 
-import { CommandError, failure } from '../../cli/command-error.ts'
+import { failure } from '../../cli/command-error.ts'
 import { type Context, joinLines, printResult } from '../../cli/context.ts'
 import { countOf, firstLines } from '../../lib/pure/format.ts'
 import { type Finding, findingText } from '../../types/rules/guards.ts'
 import { readInput } from '../changes/cli/input.ts'
 import { listRules } from '../changes/cli/list-rules.ts'
-import { type GuardSettings, submitChanges } from '../changes/cli/submit.ts'
-import { indexRulesByKind } from './declared.ts'
+import { type GuardSettings, retryOnConflict, submitChanges } from '../changes/cli/submit.ts'
+import { indexRulesByKind } from '../changes/plan/snapshot.ts'
 import { type Difference, describeDifference, outOfServiceNotes } from './difference.ts'
 import { readEntries, withDefaultGroup } from './file/entries.ts'
 import { fileSections } from './file/sections.ts'
@@ -188,22 +188,17 @@ async function writePlan(
     describeDifference(plan)
       .map(({ line }) => line)
       .join('\n')
-  for (let plan = shownPlan, attempt = 1; plan.changes.length > 0; attempt++) {
-    try {
-      const { findings = [] } = await submitChanges(context, plan.changes, guards)
-      return findings
-    } catch (error) {
-      if (!(error instanceof CommandError && error.code === 'CONFLICT')) throw error
-    }
+  return retryOnConflict(async attempt => {
     // If a response was lost, the repeated request conflicts with its own first attempt. The new
-    // plan then has no changes, and the loop ends.
-    plan = await planOnCluster(context, parsedFile)
-    if (plan.changes.length > 0 && (attempt === ATTEMPTS_MAX || textOf(plan) !== textOf(shownPlan)))
+    // plan then has no changes.
+    const plan = attempt === 1 ? shownPlan : await planOnCluster(context, parsedFile)
+    if (plan.changes.length === 0) return []
+    if (attempt > ATTEMPTS_MAX || (plan !== shownPlan && textOf(plan) !== textOf(shownPlan)))
       throw failure(
         'nothing was changed: somebody else has changed these rules meanwhile. Run the command again to see the new difference',
       )
-  }
-  return []
+    return (await submitChanges(context, plan.changes, guards)).findings ?? []
+  })
 }
 
 /**

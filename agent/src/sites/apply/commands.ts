@@ -6,6 +6,7 @@
  * An entry is one site, pool or rule of a file. A file owns the entries that it has written: the
  * field `applied.file` of each rule names it.
  */
+
 import { join } from 'node:path'
 import { InvalidArgumentError } from 'commander'
 import { YES_OPTION } from '../../cli/ask.ts'
@@ -14,10 +15,10 @@ import { failure } from '../../cli/command-error.ts'
 import { type Context, parseSeconds } from '../../cli/context.ts'
 import { PACKAGE_ROOT } from '../../lib/os/package-files.ts'
 import { listRules } from '../changes/cli/list-rules.ts'
+import { indexRulesByKind } from '../changes/plan/snapshot.ts'
 import { HIDDEN } from '../model/sites/secrets.ts'
 import { FILE_NAME } from './api-types.ts'
 import { type ApplyOptions, applyFile } from './apply.ts'
-import { indexRulesByKind } from './declared.ts'
 import { buildExport, formatYaml, type Selection } from './export.ts'
 import { SCHEMA_FILE, schemaText } from './file/json-schema.ts'
 import { fileSections } from './file/sections.ts'

@@ -11,24 +11,11 @@
  */
 
 import { hash } from 'node:crypto'
-import type { ListedRule, RuleChange, RuleFields } from '../model/rules/api-types.ts'
+import type { RulesByKind, StoredEntry } from '../changes/plan/snapshot.ts'
+import type { RuleFields } from '../model/rules/api-types.ts'
 import { storedSiteToSpec } from '../site/feature.ts'
 import type { Section } from './file/sections.ts'
 import { asShape, type Shape } from './file/typed.ts'
-
-export type StoredEntry = Pick<ListedRule, 'id' | 'rule' | 'index'>
-/** Returns the stored rules of a kind, by id. */
-export type RulesByKind = (kind: string) => ReadonlyMap<string, StoredEntry>
-
-/** Turns a list of rules into a `RulesByKind` view. */
-export function indexRulesByKind(
-  rules: readonly (StoredEntry & { readonly kind: string })[],
-): RulesByKind {
-  const byKind = new Map<string, Map<string, StoredEntry>>()
-  for (const entry of rules)
-    byKind.set(entry.kind, (byKind.get(entry.kind) ?? new Map()).set(entry.id, entry))
-  return kind => byKind.get(kind) ?? new Map()
-}
 
 /** Returns the declared form of a stored rule. A site gets the backends of its own pools inline. */
 export function declaredForm(
@@ -118,18 +105,6 @@ export function canonicalJson(value: unknown): string {
       ? Object.fromEntries(Object.entries(field).sort(([a], [b]) => (a < b ? -1 : 1)))
       : field,
   )
-}
-
-/** Returns a view of the rules as they will be after these changes. */
-export function withChangesApplied(before: RulesByKind, rules: readonly RuleChange[]): RulesByKind {
-  const byKind = new Map<string, Map<string, StoredEntry>>()
-  for (const { kind, id, rule } of rules) {
-    const all = byKind.get(kind) ?? new Map(before(kind))
-    byKind.set(kind, all)
-    if (rule === null) all.delete(id)
-    else all.set(id, { id, rule, index: 0 })
-  }
-  return kind => byKind.get(kind) ?? before(kind)
 }
 
 function orderOf({ rule: { order = 0 } }: StoredEntry): number {

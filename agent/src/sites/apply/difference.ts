@@ -8,12 +8,14 @@
  * An entry is one site, pool or rule. The plan has one step for each entry, which says what happens
  * to it. `before` and `after` return the rules of a kind before and after the plan.
  */
+
 import { countOf } from '../../lib/pure/format.ts'
+import type { RulesByKind } from '../changes/plan/snapshot.ts'
 import type { RuleFields } from '../model/rules/api-types.ts'
 import { matcherKeys } from '../model/sites/command-words.ts'
 import { pathKey, poolsOf } from '../model/sites/parts.ts'
 import type { SiteSpec } from '../model/sites/site.ts'
-import { byOrder, declaredForm, type RulesByKind, type Server } from './declared.ts'
+import { byOrder, declaredForm, type Server } from './declared.ts'
 import type { Plan, Step } from './plan.ts'
 import { entryTitle } from './wanted.ts'
 

@@ -11,19 +11,13 @@ import { basename } from 'node:path'
 import { countOf } from '../../lib/pure/format.ts'
 import { harmlessLines } from '../../lib/pure/harmless.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
+import { indexRulesByKind, type RulesByKind, type StoredEntry } from '../changes/plan/snapshot.ts'
 import type { RuleFields } from '../model/rules/api-types.ts'
 import type { RuleKind } from '../model/rules/kind.ts'
 import type { SiteSpec } from '../model/sites/site.ts'
 import { hasOtherHashThanNew, type Pool } from '../pools/feature.ts'
 import { planSite, storedSiteToSpec } from '../site/feature.ts'
-import {
-  byOrder,
-  canonicalJson,
-  declaredFields,
-  indexRulesByKind,
-  type RulesByKind,
-  type StoredEntry,
-} from './declared.ts'
+import { byOrder, canonicalJson, declaredFields } from './declared.ts'
 import { SCHEMA_FILE } from './file/json-schema.ts'
 import { fileSections, type Section } from './file/sections.ts'
 import { asShape, type Shape } from './file/typed.ts'

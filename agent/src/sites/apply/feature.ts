@@ -19,6 +19,7 @@ import { acceptsLosses, isForced, WITH_STRICT_MODE } from '../../platform/http/s
 import { errorText, type FieldError } from '../../types/field-errors.ts'
 import { severitiesOf } from '../../types/rules/guards.ts'
 import type { GuardSelection } from '../changes/guards/guard-run.ts'
+import type { StoredEntry } from '../changes/plan/snapshot.ts'
 import { writeRules } from '../changes/requests.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Feature } from '../feature.ts'
@@ -39,10 +40,10 @@ import {
   tlsCheckRequest,
   tlsFaults,
 } from './api-types.ts'
-import type { StoredEntry } from './declared.ts'
 import { isTransient } from './export.ts'
 import { fileSchema } from './file/json-schema.ts'
 import { fileSections } from './file/sections.ts'
+import { writesFields } from './guards.ts'
 import type { ThreadPlanResult } from './plan-thread.ts'
 
 const NO_SITES: Refusal = refuse(501, 'NO_KEYS', 'sites need the key-value state machine')
@@ -183,7 +184,7 @@ function tooMany(what: string): Refusal {
 async function applyFile(
   service: Service,
   request: Request<ApplyRequest>,
-): Promise<ApplyResponse | Reply | Refusal> {
+): Promise<ApplyResponse | Refusal> {
   const { rules: book } = service
   const { body, caller } = request
   if (book === null) return NO_SITES
@@ -212,13 +213,13 @@ async function applyFile(
     addsLosses: !preview && !acceptsLosses(request),
   }
   const change = { ...request, body: { changes, guards: selection } }
-  const written = await writeRules(book, change, { preview })
+
   // A preview without `guards` only asks for the difference. So it gets the difference even if the
   // leader would refuse the write.
   const isOnlyDifference = preview && guards === undefined
+  const written = await writeRules(book, change, { preview })
 
-  // Only the counts of a successful write have the field `written`. Anything else is a refusal.
-  if (!('written' in written)) return isOnlyDifference ? answer : written
+  if (isRefusal(written)) return isOnlyDifference ? answer : written
   const { change: number, rollout, warnings, findings } = written
   return isOnlyDifference
     ? { ...answer, findings }
@@ -246,8 +247,7 @@ function refusalOfWrite(
  * do not fit otherwise.
  */
 function withinLimit({ changes }: ThreadPlanResult): ThreadPlanResult['changes'] | null {
-  const writing = changes.filter(({ merge, rule }) => !merge || Object.keys(rule ?? {}).length > 0)
-  return [changes, writing].find(({ length }) => length <= CHANGES_MAX) ?? null
+  return [changes, changes.filter(writesFields)].find(({ length }) => length <= CHANGES_MAX) ?? null
 }
 
 /**

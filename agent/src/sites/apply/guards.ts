@@ -9,17 +9,16 @@
  */
 
 import { askTerminal, confirmLosses } from '../../cli/ask.ts'
-import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
+import { jsonRequest, parseBody } from '../../cli/client.ts'
 import { failure } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
-import { SystemClock } from '../../lib/os/clock.ts'
 import { countOf } from '../../lib/pure/format.ts'
 import type { Finding } from '../../types/rules/guards.ts'
+import { runGuardsLocally } from '../changes/cli/local-plan.ts'
+import { sendSingleRequest } from '../changes/cli/send.ts'
 import type { GuardSettings } from '../changes/cli/submit.ts'
-import { GuardRun } from '../changes/guards/guard-run.ts'
-import { explainedError, newPartsIn } from '../changes/upgrade-advice.ts'
 import { SOME_BACKENDS_DOWN } from '../model/pools/reasons.ts'
-import { CHANGES_MAX, type RulesChanged } from '../model/rules/api-types.ts'
+import { CHANGES_MAX, type RuleChange } from '../model/rules/api-types.ts'
 import { locationsOf } from '../model/sites/parts.ts'
 import type { Site } from '../model/sites/site.ts'
 import { TRAFFIC_DROPPED } from '../model/traffic/reasons.ts'
@@ -46,15 +45,24 @@ const PREVIEW_BYTES_MAX = 1_000_000
 
 /** Says why the file looks truncated or like the wrong one, or returns null. */
 export function doubtAbout(plan: Plan, text: string): string | null {
-  return suspiciousRemoval(plan, text) ?? lossOfLastEntry(plan, text)
+  return suspiciousRemoval(plan, text)?.message ?? lossOfLastEntry(plan, text)
 }
 
-function suspiciousRemoval({ steps, owned }: Plan, text: string): string | null {
+function suspiciousRemoval(
+  { steps, owned }: Plan,
+  text: string,
+): Pick<Finding, 'message' | 'remedy'> | null {
   const removals = steps.filter(({ action }) => action === 'remove').length
   if (removals === 0) return null
   if (removals === owned || (removals > UNSUSPICIOUS_REMOVALS_MAX && 2 * removals > owned))
-    return `the file would remove ${removals} of the ${owned} entries that it owns`
-  return isCutOff(text) ? `the file would remove entries, and ${CUT_OFF}` : null
+    return {
+      message: `the file would remove ${removals} of the ${owned} entries that it owns`,
+      remedy: 'add --allow-removal',
+    }
+  const remedy = 'add --allow-removal, or end its last line'
+  return isCutOff(text)
+    ? { message: `the file would remove entries, and ${CUT_OFF}`, remedy }
+    : null
 }
 
 /** A complete file ends with a line break, or with the closing brace of JSON. */
@@ -90,17 +98,16 @@ export async function confirmRemovals(
   // Pipelines pass `--yes` or `--force` with every file, so those do not accept a wrong one.
   if (suspicion !== null)
     throw failure(
-      `nothing was changed: ${suspicion}. If this is the right file and it is complete, add --allow-removal${suspicion.endsWith(CUT_OFF) ? ', or end its last line' : ''}`,
+      `nothing was changed: ${suspicion.message}. If this is the right file and it is complete, ${suspicion.remedy}`,
     )
   const loss = lossOfLastEntry(plan, text)
   if (loss !== null) await confirmLosses(context, [loss], '--allow-removal')
 
-  const gone = plan.steps.filter(({ action }) => action === 'remove')
-  const sites = gone.filter(({ section }) => section.kind.name === 'site')
-  if (sites.length > 0)
-    await askTerminal(context, `Remove ${countOf(sites.length, 'site')}?`, {
-      yes: context.checks.isForced,
-    })
+  const sites = plan.steps.filter(
+    step => step.action === 'remove' && step.section.kind.name === 'site',
+  )
+  if (sites.length > 0 && !context.checks.isForced)
+    await askTerminal(context, `Remove ${countOf(sites.length, 'site')}?`)
 }
 
 /**
@@ -109,31 +116,15 @@ export async function confirmRemovals(
  * checked when it is written.
  */
 export async function previewOnLeader(context: Context, plan: Plan): Promise<void> {
-  const { client, checks, ruleKinds } = context
+  const changes = plan.changes.filter(writesFields).map(({ index: _, ...change }) => change)
+  const bytes = Buffer.byteLength(JSON.stringify({ changes }))
+  if (changes.length > 0 && changes.length <= CHANGES_MAX && bytes <= PREVIEW_BYTES_MAX)
+    await sendSingleRequest({ ...context, preview: true }, changes)
+}
 
-  // For each unchanged rule, the plan has a change that sets no field and only detects concurrent
-  // edits. A preview does not need those changes, so leave them out.
-  const changes = plan.changes.filter(
-    ({ merge, rule }) => !merge || Object.keys(rule ?? {}).length > 0,
-  )
-  // `pathOf` adds the command's `--strict` or `--no-strict` to the path.
-  const request = jsonRequest('POST', checks.pathOf('/v1/rules/preview'), {
-    changes: changes.map(({ index: _, ...change }) => change),
-  })
-
-  if (
-    changes.length === 0 ||
-    changes.length > CHANGES_MAX ||
-    request.body.length > PREVIEW_BYTES_MAX
-  )
-    return
-
-  // `mayWrite` allows this POST even in a preview, since it writes nothing.
-  const response = await client.with({ mayWrite: true }).send({ ...request, repeatable: true })
-  // If the agent is too old for a field of the changes, `explainedError` says so.
-  if (response.status !== 200)
-    throw await explainedError(context, answerError(response), () => newPartsIn(ruleKinds, changes))
-  checks.warn(parseBody<RulesChanged>(response).warnings)
+/** False for the change of an unchanged rule, which only detects concurrent edits. */
+export function writesFields({ merge, rule }: RuleChange): boolean {
+  return !merge || Object.keys(rule ?? {}).length > 0
 }
 
 /** Returns the existing pools that the plan changes, before and after. */
@@ -167,20 +158,16 @@ export function applyGuardSettings(context: Context, options: RemovalOptions): G
  * The findings refuse the file only with `--strict`.
  */
 export async function checkOffline(
-  { checks }: Context,
+  context: Context,
   { reviewed }: Plan,
   describe: (finding: Finding) => string,
 ): Promise<Finding[]> {
+  const { checks } = context
   // Do not ask the cluster whether strict mode is on.
   checks.ignoreCluster()
-  const run = new GuardRun({
-    guards: [offlineSiteGuard()],
-    request: { confirm: false },
-    clock: new SystemClock(),
-    isStrict: () => checks.isStrict(),
-    gateways: () => [],
+  const findings = await runGuardsLocally(context, reviewed, [offlineSiteGuard()], {
+    confirm: false,
   })
-  const findings = (await run.check(reviewed)) ?? []
   await checks.warnOrRefuse(findings.filter(({ severity }) => severity !== 'inform').map(describe))
   checks.warn(findings.map(describe))
   return findings

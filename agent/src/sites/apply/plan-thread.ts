@@ -8,13 +8,14 @@
  * An entry is one site, pool or rule of the file. The difference has one line for each entry that
  * is added, changed or removed.
  */
+
 import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
+import { indexRulesByKind } from '../changes/plan/snapshot.ts'
 import type { RuleChange } from '../model/rules/api-types.ts'
 import type { RuleKind } from '../model/rules/kind.ts'
 import type { ApplyRequest, ApplyResponse, TlsCheckRequest } from './api-types.ts'
-import { indexRulesByKind } from './declared.ts'
 import { describeDifference, outOfServiceNotes } from './difference.ts'
 import { readEntries, withDefaultGroup } from './file/entries.ts'
 import { fileSections } from './file/sections.ts'

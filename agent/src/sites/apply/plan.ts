@@ -20,14 +20,19 @@
  */
 
 import type { ChangePlan } from '../changes/plan/change-plan.ts'
-import { type ReviewFault, reviewChanges } from '../changes/plan/snapshot.ts'
+import {
+  type ReviewFault,
+  type RulesByKind,
+  reviewChanges,
+  withChangesApplied,
+} from '../changes/plan/snapshot.ts'
 import type { RuleChange, RuleFields } from '../model/rules/api-types.ts'
 import type { RuleKind } from '../model/rules/kind.ts'
 import { poolsOf } from '../model/sites/parts.ts'
 import { isPoolNameOf } from '../model/sites/pool-names.ts'
 import type { SiteSpec } from '../model/sites/site.ts'
 import { endedCanaries } from '../site/commands.ts'
-import { canonicalJson, type RulesByKind, withChangesApplied } from './declared.ts'
+import { canonicalJson } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import type { Section } from './file/sections.ts'
 import type { Mistake } from './file/tree.ts'

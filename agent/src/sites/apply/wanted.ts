@@ -8,11 +8,12 @@
  */
 
 import { serialAt } from '../changes/plan/change-plan.ts'
+import type { RulesByKind } from '../changes/plan/snapshot.ts'
 import type { RuleFields } from '../model/rules/api-types.ts'
 import { defaultsOf } from '../model/sites/options/defaults.ts'
 import type { Site, SiteSpec } from '../model/sites/site.ts'
 import { BadSite, planSite } from '../site/commands.ts'
-import { assignOrders, type RulesByKind, type Server } from './declared.ts'
+import { assignOrders, type Server } from './declared.ts'
 import { type Entry, fieldsAmongHeaders } from './file/entries.ts'
 import type { Mistake } from './file/tree.ts'
 

@@ -6,22 +6,17 @@
 import { hasLevelSoon, withOlderEdges } from '../../platform/feature-level.ts'
 import { originOf } from '../../platform/http/origin.ts'
 import { accessorOf } from '../../platform/http/permissions.ts'
-import {
-  isRefusal,
-  outcomeReply,
-  type Refusal,
-  type Reply,
-  refuse,
-} from '../../platform/http/reply.ts'
+import { isRefusal, type Refusal, refuse } from '../../platform/http/reply.ts'
 import type { Request } from '../../platform/http/route.ts'
 import { acceptsLosses, guardRefusal, isForced, isStrict } from '../../platform/http/strict-mode.ts'
+import { WriteFailed } from '../../platform/records.ts'
 import { OUTDATED_INDEX } from '../../types/field-errors.ts'
 import { STAGING_HEADER } from '../../types/staging-header.ts'
 import type { RuleChanges, RulesChanged } from '../model/rules/api-types.ts'
 import type { GuardSelection } from './guards/guard-run.ts'
 import { Forbidden, RuleRights } from './plan/rights.ts'
 import type { RuleBook } from './rule-book.ts'
-import type { Author, RuleWriteResult } from './rule-writer.ts'
+import type { Author, WriteFailure } from './rule-writer.ts'
 
 export function authorOf(request: Pick<Request, 'api' | 'caller' | 'incoming'>): Author {
   const { api, caller } = request
@@ -67,40 +62,30 @@ export async function writeRules(
   book: RuleBook,
   request: AuthorRequest & { readonly body: RuleChanges },
   { preview = false }: { readonly preview?: boolean | undefined } = {},
-): Promise<RulesChanged | Reply | Refusal> {
+): Promise<RulesChanged | Refusal> {
   const { api, body } = request
   // A preview loses nothing, so it only lists a loss, unless the client asks for the refusal.
   const guards = preview && body.guards ? { confirm: false, ...body.guards } : body.guards
   const author = authorWithChecks(request, guards, preview)
   // The write goes through `api.node` rather than the book's own node, because `api.node` refuses
   // writes while a disk is nearly full.
-  const written = await retryAtNewLevel(api, () =>
+  const write = () =>
     preview
       ? book.preview(body.changes, api.node, author)
-      : book.write(body.changes, [], api.node, author),
-  )
+      : book.write(body.changes, [], api.node, author)
+  let written = await write()
+  // Right after an upgrade, the cluster may not have raised its feature level yet.
+  const level = written.kind === 'refused' ? written.needsLevel : undefined
+  if (level !== undefined && (await hasLevelSoon(api.node, level))) written = await write()
   if (written.kind !== 'changed') return writeFailureResponse(written, api)
   return { ...written.counts, ...(written.change && { change: written.change }) }
 }
 
 /**
- * Runs the write. Right after an upgrade, the write may be refused because the cluster has not yet
- * raised its feature level. If the level rises shortly, the write is tried once more.
+ * Returns the response for a write that has not succeeded.
+ * @throws WriteFailed if the store has not committed it
  */
-async function retryAtNewLevel(
-  api: Request['api'],
-  write: () => Promise<RuleWriteResult>,
-): Promise<RuleWriteResult> {
-  const written = await write()
-  if (written.kind !== 'refused' || written.needsLevel === undefined) return written
-  return (await hasLevelSoon(api.node, written.needsLevel)) ? write() : written
-}
-
-/** Returns the response for a write that has not succeeded. */
-export function writeFailureResponse(
-  written: Exclude<RuleWriteResult, { kind: 'changed' }>,
-  api: Request['api'],
-): Reply | Refusal {
+export function writeFailureResponse(written: WriteFailure, api: Request['api']): Refusal {
   switch (written.kind) {
     case 'guarded':
       return guardRefusal(written.findings)
@@ -119,17 +104,12 @@ export function writeFailureResponse(
         errors: written.errors,
       }
     }
-    case 'conflict':
-      return {
-        ...refuse(
-          409,
-          'CONFLICT',
-          'the rule was changed meanwhile; nothing was written, try again',
-        ),
-        // This error tells a form that its copy of the rule is out of date.
-        errors: [OUTDATED_INDEX],
-      }
+    case 'conflict': {
+      const detail = 'the rule was changed meanwhile; nothing was written, try again'
+      // This error tells a form that its copy of the rule is out of date.
+      return { ...refuse(409, 'CONFLICT', detail), errors: [OUTDATED_INDEX] }
+    }
     default:
-      return outcomeReply(written.outcome, api.node.status())
+      throw new WriteFailed(written.outcome)
   }
 }

@@ -44,12 +44,13 @@ import { Forbidden, type RuleRights } from './plan/rights.ts'
 import { checkRoom, isUrgent, NoRoom, URGENT_CHANGES_MAX } from './plan/room.ts'
 import { BadRule, FeatureLevelTooLow, RolloutRunning } from './plan/validation.ts'
 import { type HistoryMetadata, RuleRecorder } from './recording/recording.ts'
+import { inBatches } from './store/batches.ts'
 import { type Head, headOperations, ruleOperations } from './store/storage.ts'
 import {
   IMPORT,
   ImportStore,
+  PART_RULES_MAX,
   type RuleWrites,
-  splitIntoParts,
   type WritingNode,
 } from './store/stored-import.ts'
 
@@ -126,6 +127,8 @@ export type RuleWriteResult =
   | { readonly kind: 'conflict' }
   | { readonly kind: 'failed'; readonly outcome: WriteOutcome }
 
+export type WriteFailure = Exclude<RuleWriteResult, { kind: 'changed' }>
+
 /** The author of a write. */
 export interface Author extends HistoryMetadata {
   /** The public id of the author's token, or null without a token. */
@@ -139,6 +142,8 @@ export interface Author extends HistoryMetadata {
   readonly commits?: readonly Operation[]
   /** The guards to run. If this field is missing, no guard runs. */
   readonly guards?: GuardSelection | undefined
+  /** Called when the changes have proved valid and permitted, before the guards run. */
+  onPlanned?(): void
   /** Whether strict mode is on, in which warnings refuse the write. By default it is off. */
   isStrict?(): Promise<boolean>
   /**
@@ -390,6 +395,7 @@ export class RuleWriter {
   ): Promise<AttemptResult> {
     const planned = await this.#plan(changes, node, author)
     if (planned === null) return CONFLICT
+    author.onPlanned?.()
 
     if (guards === null) return store(planned)
     const findings = await guards.check(planned.plan)
@@ -421,7 +427,7 @@ export class RuleWriter {
     // committed like an ordinary write.
     const recorded = await this.#record(planned)
     const parts: RuleWrites[] = []
-    await forEachInTurns(splitIntoParts(plan.writes), part => parts.push(part))
+    await forEachInTurns(inBatches(plan.writes, PART_RULES_MAX), part => parts.push(part))
     const ifIndex = parts.length > 1 ? await this.#store.writeParts(node, id, parts) : 0
     return this.#writeQueue(async () => {
       const head = await this.#options.read()

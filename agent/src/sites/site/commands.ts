@@ -19,7 +19,7 @@ import { parseName, readSite, writeSite } from './cli/requests.ts'
 import { addSetCommand } from './cli/set-command.ts'
 import { awaitGateways, awaitRemoval } from './cli/wait.ts'
 
-export { BadSite, endedCanaries, planSite } from './changes.ts'
+export { BadSite, endedCanaries, planSite, toRuleView } from './changes.ts'
 export { offlineSiteGuard } from './checks/list.ts'
 export { siteStatusLines } from './cli/report.ts'
 export { awaitRemoval, awaitSites, awaitTlsPorts, requireActive } from './cli/wait.ts'
@@ -118,9 +118,8 @@ async function removeSite(
     )
   }
 
-  await askTerminal(context, `Remove the site ${names.join(' ')} from all gateways?`, {
-    yes: context.checks.isForced,
-  })
+  if (!context.checks.isForced)
+    await askTerminal(context, `Remove the site ${names.join(' ')} from all gateways?`)
 
   const changed = await writeSite(context, name, { keep })
   // A spec lacks the states of the backends, the pools' settings and the canaries, so only the
@@ -149,5 +148,3 @@ async function removeSite(
   const count = activeLines(total, behind)
   if (gateways.hasEdges && !context.json) context.stdout.write(`${count.join('\n')}\n`)
 }
-
-export { toRuleView } from './changes.ts'

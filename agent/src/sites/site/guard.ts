@@ -21,8 +21,7 @@ import {
 import {
   LOCAL_BACKENDS_DOWN,
   LOCAL_TARGET_LOST,
-  NEW_BACKENDS_DOWN,
-  REMAINING_BACKENDS_DOWN,
+  SITE_BACKEND_REASONS,
   SITE_BACKENDS_DOWN,
 } from '../model/pools/reasons.ts'
 import type { SiteRemoval } from '../model/sites/api-types.ts'
@@ -38,13 +37,6 @@ import {
 } from '../pools/feature.ts'
 import { EDGES_LOSE_CERTIFICATE, POOL_KEPT } from './checks/leftovers.ts'
 import { SITE } from './kind.ts'
-
-/** `PUT /v1/sites/{name}` refuses a change for these reasons, unless the request has `force`. */
-export const BACKEND_REASONS: readonly string[] = [
-  ...NEW_BACKENDS_DOWN,
-  REMAINING_BACKENDS_DOWN,
-  SITE_BACKENDS_DOWN,
-]
 
 /**
  * The severities for `site remove --keep`. With that command, the operator replaces the site by a
@@ -71,7 +63,7 @@ export function siteGuardRequest(
   const removalSeverities: Severities | null =
     removal && (removal.keep ? TAKE_OVER_SEVERITIES : { [TRAFFIC_DROPPED]: 'warn' })
   const backendSeverities = {
-    ...severitiesOf(BACKEND_REASONS, checksBackends ? 'refuse' : 'off'),
+    ...severitiesOf(SITE_BACKEND_REASONS, checksBackends ? 'refuse' : 'off'),
     ...severitiesOf(checksBackends ? [] : LOCAL_TARGET_LOST, 'off'),
   }
   return { severities: { ...backendSeverities, ...removalSeverities } }

@@ -1,25 +1,21 @@
 /**
  * Handles `PUT` and `DELETE /v1/sites/{name}` on the leader. `writeSite` turns the site's spec into
- * changes of rules (changes.ts), checks them, commits them, and waits for the gateways
- * (activation.ts). A preview takes the same steps, but stops before the commit.
- *
- * A site's "spec" is its options as people write them. The "rule book" (`sites.book`) stores all
- * rules, and "guards" are the checks that it runs before a commit. The rule book's `preview` and
- * `write` return a `kind`: `changed` for success, `refused` for an invalid change, and `guarded` if
- * a guard has refused the change. `writeFailureResponse` turns any failure into an HTTP reply.
+ * changes of rules (changes.ts), checks them, prepares the certificate, commits them, and waits for
+ * the gateways (activation.ts). A preview takes the same steps, but stops before the certificate.
  */
 
 import { finishInTurns } from '../../lib/os/turns.ts'
 import { featureLevelOf, newestPart } from '../../lib/pure/releases.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
-import { isRefusal, type Refusal, type Reply, refuse } from '../../platform/http/reply.ts'
+import { type Refusal, refuse } from '../../platform/http/reply.ts'
 import type { Request } from '../../platform/http/route.ts'
 import { isForced } from '../../platform/http/strict-mode.ts'
 import { catchUp } from '../../platform/records.ts'
 import { OUTDATED_INDEX } from '../../types/field-errors.ts'
-import { adviceOf, type Finding } from '../../types/rules/guards.ts'
+import { adviceOf, SERVERS_SILENT } from '../../types/rules/guards.ts'
 import { authorOf, authorWithChecks, writeFailureResponse } from '../changes/requests.ts'
-import type { RuleWriteResult } from '../changes/rule-writer.ts'
+import type { Author, WriteFailure } from '../changes/rule-writer.ts'
+import { SITE_BACKEND_REASONS } from '../model/pools/reasons.ts'
 import type { SiteChanged, SitePut, SiteRemoval } from '../model/sites/api-types.ts'
 import { changeLines, settingLines } from '../model/sites/command-words.ts'
 import { locationsOf, namesOf } from '../model/sites/parts.ts'
@@ -38,7 +34,7 @@ import {
   withHashedPasswords,
 } from './changes.ts'
 import { probeChangedPools } from './first-probes.ts'
-import { BACKEND_REASONS, siteGuardRequest } from './guard.ts'
+import { siteGuardRequest } from './guard.ts'
 import { newPartsOf, SITE } from './kind.ts'
 import type { Sites } from './sites.ts'
 
@@ -72,7 +68,7 @@ export async function writeSite(
   sites: Sites,
   request: WriteRequest,
   write: SiteWrite,
-): Promise<SiteChanged | Reply | Refusal> {
+): Promise<SiteChanged | Refusal> {
   const { name, preview } = write
   const { api } = request
 
@@ -95,15 +91,24 @@ export async function writeSite(
   // The plan lists the rules to write or remove. `write.keep` is `site remove --keep`, which keeps
   // the site's pools and certificate.
   const plan = planSite(name, spec, stored, write.keep)
-  await checkRendering(name, plan, old)
+  // The rule book would refuse a site that cannot be rendered too, but not with the code `BAD_SITE`.
+  if (plan.site !== null) throwIfSiteFault(await SITE.slowSizeFault?.(plan.site, name, old))
 
-  // A first preview validates the rules. The backends are then probed while the guards run.
-  const planned = await sites.book.preview(plan.changes, api.node, authorOf(request))
+  // Preparing the certificate may open an account at a CA, so the guards run first, in a preview.
+  // Once the rules have proved valid and permitted, the backends are probed while the guards run.
+  let probing: ReturnType<typeof probeChangedPools> | undefined
+  const startProbes = () => (probing ??= probeChangedPools(sites.prober, plan, stored))
+  const author = guardedAuthor(request, write, old)
+  const onPlanned = (): void => {
+    void startProbes()
+    const fault = plan.site && sites.certificates.fault(name, plan.site, author.rights() !== null)
+    if (fault !== null) throw new BadSite([fault])
+  }
+  const planned = await sites.book.preview(plan.changes, api.node, { ...author, onPlanned })
   if (planned.kind === 'refused') checkNamesAndPools(name, spec, stored)
-  if (planned.kind !== 'changed') return writeFailureResponse(planned, api)
-  const probes = probeChangedPools(sites.prober, plan, stored)
-  const findingsOrRefusal = await checkGuardsAndCertificate(sites, request, { write, plan, old })
-  if (!Array.isArray(findingsOrRefusal)) return findingsOrRefusal
+  if (planned.kind !== 'changed') return refusalOf(planned, api)
+  const { findings = [] } = planned.counts
+  const probes = startProbes()
 
   const after = withPlan(stored, plan)
   const newSpec = plan.site && storedSiteToSpec(name, plan.site, after)
@@ -111,8 +116,8 @@ export async function writeSite(
     name,
     result: resultOf(before, newSpec, planned.counts.written + planned.counts.removed),
     changes: before && newSpec ? changeLines(before, newSpec) : settingLines(newSpec ?? {}),
-    warnings: findingsOrRefusal.map(adviceOf),
-    findings: findingsOrRefusal,
+    warnings: findings.map(adviceOf),
+    findings,
     before,
   }
   const predictedStatus = async () => {
@@ -121,6 +126,7 @@ export async function writeSite(
     return { site: sites.infoOf(name, { ...survey, stored: after }, true), lacking: [] }
   }
   if (preview) return { ...report, ...(await predictedStatus()) }
+  await prepareCertificate(sites, write, plan.site)
 
   // A change that is rolled out in stages (`rollout`) reaches the gateways later, so the response
   // does not wait for the gateways.
@@ -132,19 +138,6 @@ export async function writeSite(
       ? await awaitActivation(sites, request, { ...write, old }, probes)
       : { ...(await predictedStatus()), rollout }
   return { ...report, change: written.change, ...status }
-}
-
-/**
- * Refuses a large site that cannot be rendered. The rule book would refuse the site too, but its
- * error code would be the one for a bad rule. Clients expect `BAD_SITE`.
- * @throws BadSite
- */
-async function checkRendering(
-  name: string,
-  { site }: SitePlan,
-  old: Site | undefined,
-): Promise<void> {
-  if (site !== null) throwIfSiteFault(await SITE.slowSizeFault?.(site, name, old))
 }
 
 function resultOf(
@@ -182,60 +175,31 @@ function checkNamesAndPools(name: string, spec: SiteSpec | null, stored: StoredR
   if (errors.length > 0) throw new BadSite(errors)
 }
 
-interface Attempt {
-  readonly write: SiteWrite
-  readonly plan: SitePlan
-  readonly old: Site | undefined
-}
-
-/**
- * Runs the guards, and then prepares the site's certificate. Preparing may open an account at a CA,
- * so the guards run first, in a preview of the write. Returns the guards' findings, or a refusal.
- * @throws BadSite
- */
-async function checkGuardsAndCertificate(
-  { certificates, book }: Sites,
-  request: WriteRequest,
-  { write, plan, old }: Attempt,
-): Promise<Finding[] | Reply | Refusal> {
-  const { name, preview, binding } = write
+/** The guards require working backends, unless the request has `force` or the site was switched off. */
+function guardedAuthor(request: WriteRequest, write: SiteWrite, old: Site | undefined): Author {
   const force = write.force || isForced(request.target)
-  const { site } = plan
-  const rights = request.caller.rights()
-  if (isRefusal(rights)) return rights
-  // The last argument is true for a caller who is no administrator, and so may not choose a CA.
-  const fault = site && certificates.fault(name, site, !rights.unrestricted)
-  if (fault !== null) throw new BadSite([fault])
-
-  // The guards run only for an author from `authorWithChecks`. They require working backends, unless
-  // the request has `force` or the site was switched off.
-  const guards = siteGuardRequest(!force && !old?.off, site === null ? write : null)
-  const author = authorWithChecks(request, force ? { ...guards, confirm: false } : guards)
-  const guardResult = await book.preview(plan.changes, request.api.node, author)
-  if (guardResult.kind !== 'changed')
-    return (
-      unresponsiveBackendsRefusal(guardResult) ?? writeFailureResponse(guardResult, request.api)
-    )
-
-  if (site === null && write.keep && !preview) await certificates.keep(name)
-  // `binding` is the external account binding, which some ACME CAs demand.
-  const failure = preview || site === null ? null : await certificates.prepare(name, site, binding)
-  if (failure !== null) throw new BadSite([failure])
-  return [...(guardResult.counts.findings ?? [])]
+  const guards = siteGuardRequest(!force && !old?.off, write.spec === null ? write : null)
+  return authorWithChecks(request, force ? { ...guards, confirm: false } : guards)
 }
 
-/**
- * Returns the refusal `SERVERS_SILENT` if a guard has refused the write because backends do not
- * respond, and null otherwise. That error code tells clients that they may wait and retry.
- */
-function unresponsiveBackendsRefusal(written: RuleWriteResult): Refusal | null {
+/** @throws BadSite */
+async function prepareCertificate(
+  { certificates }: Sites,
+  write: SiteWrite,
+  site: Site | null,
+): Promise<void> {
+  if (site === null && write.keep) await certificates.keep(write.name)
+  const failure = site && (await certificates.prepare(write.name, site, write.binding))
+  if (failure !== null) throw new BadSite([failure])
+}
+
+/** Like `writeFailureResponse`, but with `SERVERS_SILENT` if backends do not respond. */
+function refusalOf(written: WriteFailure, api: WriteRequest['api']): Refusal {
   const findings = written.kind === 'guarded' ? written.findings : []
-  const silent = findings.find(({ reason }) => BACKEND_REASONS.includes(reason))
-  if (silent === undefined) return null
-  return {
-    ...refuse(409, 'SERVERS_SILENT', `nothing was changed: ${silent.message}`),
-    findings: [silent],
-  }
+  const silent = findings.find(({ reason }) => SITE_BACKEND_REASONS.includes(reason))
+  if (silent === undefined) return writeFailureResponse(written, api)
+  const refusal = refuse(409, SERVERS_SILENT, `nothing was changed: ${silent.message}`)
+  return { ...refusal, findings: [silent] }
 }
 
 /** Returns the rules as they will be after the plan. */

@@ -6,15 +6,14 @@
  */
 
 import { InvalidArgumentError } from 'commander'
-import { sendConfirmed } from '../../cli/ask.ts'
 import { reportChange } from '../../cli/changes.ts'
-import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
+import { jsonRequest } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { usageError } from '../../cli/command-error.ts'
 import { type Context, formatTable, joinLines, parseCount, printResult } from '../../cli/context.ts'
 import { meantBy } from '../../lib/os/nearest.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
-import { countOf } from '../../lib/pure/format.ts'
+import { countOf, firstLines } from '../../lib/pure/format.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { authorText, countsText, titleOf, totalOf } from '../../types/change-words.ts'
 import {
@@ -31,11 +30,12 @@ import {
 import { MOMENT_EXAMPLES, momentText, parseMoment } from '../../types/moment.ts'
 import { messagesOf } from '../../types/rules/guards.ts'
 import { confirmChanges } from '../changes/cli/confirm.ts'
+import { pathWithQuery, type QueryValues } from '../changes/cli/list-rules.ts'
+import { acceptedBody } from '../changes/cli/send.ts'
+import { submit } from '../changes/cli/submit.ts'
 import { reportAndConfirm } from '../changes/cli/wait.ts'
 import { objectLines } from '../model/change-text/object-lines.ts'
 import type { Point } from './reader.ts'
-
-type Query = Readonly<Record<string, string | number | boolean | undefined>>
 
 interface LogOptions {
   readonly limit: number
@@ -116,13 +116,6 @@ function parsePoint(text: string): Point {
   }
 }
 
-function pathWithQuery(path: string, query: Query): string {
-  const given = Object.entries(query).flatMap(([name, value]) =>
-    value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
-  )
-  return `${path}?${given.join('&')}`
-}
-
 async function log(
   context: Context,
   kind: string | undefined,
@@ -162,7 +155,7 @@ async function log(
  * Searches the history. The first argument of `log` is normally a kind, but it may be an id, as in
  * `log shop.example`. So if an unknown kind finds nothing, the word is tried as an id.
  */
-async function search(context: Context, query: Query, limit: number): Promise<ChangeList> {
+async function search(context: Context, query: QueryValues, limit: number): Promise<ChangeList> {
   const list = await fetchChanges(context, query, limit)
   const { kind, id, ...rest } = query
   const mayBeId = kind && id === undefined && !context.ruleKinds.some(({ name }) => name === kind)
@@ -172,7 +165,11 @@ async function search(context: Context, query: Query, limit: number): Promise<Ch
 }
 
 /** Fetches pages of changes until it has `limit` of them, or there are no more. */
-async function fetchChanges({ client }: Context, query: Query, limit: number): Promise<ChangeList> {
+async function fetchChanges(
+  { client }: Context,
+  query: QueryValues,
+  limit: number,
+): Promise<ChangeList> {
   const changes: ChangeList['changes'][number][] = []
   for (let before: number | undefined; ;) {
     const size = Math.max(1, Math.min(PAGE_CHANGES, limit - changes.length))
@@ -215,21 +212,17 @@ function undo(context: Context, change: number): Promise<void> {
 
 function rollBack(context: Context, { to, withBans }: RollbackRequest): Promise<void> {
   const what = `all since ${pointText(to)}`
-  return revert(context, {
-    path: ROLLBACK_PATH,
-    body: { to, withBans },
-    what,
-    involved: { since: to },
-  })
+  const involved = { since: to }
+  return revert(context, { path: ROLLBACK_PATH, body: { to, withBans }, what, involved })
 }
 
 interface RevertRequest {
   readonly path: string
-  readonly body: Query
+  readonly body: QueryValues
   /** What is taken back, such as `change 412`. */
   readonly what: string
   /** The query that lists the changes that will be taken back. */
-  readonly involved: Query
+  readonly involved: QueryValues
 }
 
 /** Sends an undo or a rollback, prints the result, and waits until the gateways have applied it. */
@@ -248,15 +241,13 @@ async function revert(
   // warnings.
   const { checks, preview } = context
   const guardedPath = pathWithQuery(path, { ...(preview && body), guards: true })
-  const response = await sendConfirmed(context, force => {
+  const { findings, ...result } = await submit(context, async ({ force }) => {
     const requestPath = checks.pathOf(guardedPath, force)
     const request = preview
       ? ({ method: 'GET', path: requestPath } as const)
       : jsonRequest('POST', requestPath, body)
-    return client.send({ ...request, repeatable: true })
+    return acceptedBody<Reverted>(await client.send({ ...request, repeatable: true }))
   })
-  if (response.status !== 200) throw answerError(response)
-  const { findings, ...result } = parseBody<Reverted>(response)
   checks.warn(messagesOf(findings))
 
   const report = { summary: revertedLines(context, result, what), json: result }
@@ -351,10 +342,11 @@ export function revertedLines({ preview }: Context, result: Reverted, what: stri
   const { change, total, counts, left } = result
   if (total === 0) return [`unchanged: nothing is left to undo of ${what}`, ...left]
   const objects = preview ? result.objects : result.objects.slice(0, RESTORED_SHOWN)
+  const lines = objects.flatMap(objectLines)
   const end = change === undefined ? '' : `. This is change ${change}`
   return [
-    ...objects.flatMap(objectLines),
-    ...(total > objects.length ? [`and ${total - objects.length} more`] : []),
+    ...firstLines(lines, lines.length, total - objects.length),
+
     `${preview ? 'would take' : 'took'} back ${what} (${countsText(counts)})${end}`,
     ...left,
   ]

@@ -25,7 +25,7 @@ import type { UndoHandler } from '../changes/recording/restoring.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { NotInHistory } from './reader.ts'
-import { Reverter } from './reverter.ts'
+import { Reverter, RevertRefused } from './reverter.ts'
 import { HISTORY_ROUTES, type Service } from './routes.ts'
 import { ChangeLogger, trimHistory } from './upkeep.ts'
 
@@ -59,6 +59,7 @@ export const HISTORY: Feature<Service, Needs> = {
   },
   off: refuse(501, 'NO_KEYS', 'the history needs the key-value state machine'),
   replyFor(error) {
+    if (error instanceof RevertRefused) return error.refusal
     if (error instanceof Forbidden) return refuse(403, 'FORBIDDEN', error.message)
     return error instanceof NotInHistory ? refuse(404, 'NO_CHANGE', error.message) : null
   },

@@ -17,6 +17,8 @@ export interface NetChange extends RecordedObject {
   readonly by: Change
 }
 
+export type Entries = AsyncIterable<Entry> | Iterable<Entry>
+
 interface Filter {
   /**
    * Selects the kinds of object to include. If a change has no object of a selected kind, its
@@ -36,7 +38,7 @@ export function objectKey({ kind, id }: Pick<ChangedObject, 'kind' | 'id'>): str
  */
 export async function foldChanges(
   history: History,
-  entries: AsyncIterable<Entry> | Iterable<Entry>,
+  entries: Entries,
   { kind: hasKind = () => true, object: hasObject = () => true }: Filter = {},
 ): Promise<Map<string, NetChange>> {
   const all = new Map<string, NetChange>()
@@ -46,10 +48,9 @@ export async function foldChanges(
     if (!change.counts.some(({ kind }) => hasKind(kind, change))) continue
     // A change's objects are stored in parts, and each part is an array.
     for await (const part of history.objectsOf(entry)) {
-      for (const object of part.filter(
-        candidate => hasKind(candidate.kind, change) && hasObject(candidate),
-      ))
-        all.set(objectKey(object), combine(all.get(objectKey(object)), object, change))
+      for (const object of part)
+        if (hasKind(object.kind, change) && hasObject(object))
+          all.set(objectKey(object), combine(all.get(objectKey(object)), object, change))
     }
   }
   return all
@@ -80,11 +81,8 @@ export function differencePage(
   const counts = countsOf(all)
   const byKind = counts.map(({ kind }) => all.filter(object => object.kind === kind))
   const sorted = byKind.sort((a, b) => a.length - b.length).flat()
-  return {
-    counts,
-    objects: sorted.slice(offset, offset + limit).map(withoutDigests),
-    total: all.length,
-  }
+  const objects = sorted.slice(offset, offset + limit).map(withoutDigests)
+  return { counts, objects, total: all.length }
 }
 
 /** Removes the digests of an object's secrets, because a weak secret could be guessed from its digest. */
@@ -97,11 +95,8 @@ function withoutDigests({ kind, id, before, after, digests }: RecordedObject): C
 /** Hides the secrets of a rule on both sides of a change. */
 export function withoutSecrets(object: ChangedObject): ChangedObject {
   const { before, after } = object
-  const masked = {
-    ...object,
-    before: before && maskSecrets(before),
-    after: after && maskSecrets(after),
-  }
+  const mask = (rule: typeof before) => rule && maskSecrets(rule)
+  const masked = { ...object, before: mask(before), after: mask(after) }
   const old = secretsIn(before)
   const next = secretsIn(after)
   const isReplaced = old.length > 0 && next.length > 0 && !isDeepStrictEqual(old, next)
@@ -115,4 +110,9 @@ function withChangedSecrets({ before, after, ...rest }: ChangedObject): ChangedO
     before: before && { ...before, secrets: HIDDEN },
     after: after && { ...after, secrets: '(changed)' },
   }
+}
+
+/** The message of a change in parentheses, if it has one. */
+export function reasonOf({ message }: Change): string {
+  return message === undefined ? '' : ` (${message})`
 }

@@ -10,8 +10,8 @@ import type { Change, ChangedObject, ChangeList, Difference } from '../../types/
 import { SITE_PART_KINDS, siteOf, summaryBySite } from '../model/change-text/object-lines.ts'
 import { isPoolNameOf } from '../model/sites/pool-names.ts'
 import { hostOf } from '../rules/feature.ts'
-import { differencePage, foldChanges, isChanged } from './fold.ts'
-import { type History, isAfter, NotInHistory } from './reader.ts'
+import { differencePage, type Entries, foldChanges, isChanged } from './fold.ts'
+import { type History, isAfter, NotInHistory, nullIfDropped } from './reader.ts'
 import type { Visibility } from './visibility.ts'
 
 const CHANGES_MAX = 1_000
@@ -84,9 +84,10 @@ export async function listChanges(
     if (!isAfter(entry.change, since)) break
     if (changes.length === limit || searched++ === SEARCHED_MAX)
       return { changes, next: entry.change.number + 1, automatic }
-    const change = await changeIfMatching(history, entry, { search, author }, visibility).catch(
-      nullIfDropped,
-    )
+    if (author !== undefined && !hasAuthor(entry.change, author)) continue
+    const change = await hasMatchingObject(history, entry, search, visibility)
+      .then(isMatch => (isMatch ? visibleChange(history, entry, visibility) : null))
+      .catch(nullIfDropped)
     if (change)
       changes.push({ ...change, canUndo: change.counts.some(({ kind }) => canUndo(kind)) })
   }
@@ -105,10 +106,7 @@ async function searchOf(
   const whole = new ObjectSearch(kind, id)
   if (id === undefined) return whole
   let searched = 0
-  for await (const entry of history.upTo(
-    automatic ? LANES : ['people'],
-    Number.POSITIVE_INFINITY,
-  )) {
+  for await (const entry of history.upTo(automatic ? LANES : ['people'], Infinity)) {
     if (searched++ === SEARCHED_MAX) break
     if (await hasMatchingObject(history, entry, whole, visibility).catch(nullIfDropped))
       return whole
@@ -116,26 +114,8 @@ async function searchOf(
   return new ObjectSearch(kind, id, true)
 }
 
-/** Skips a change that was dropped from the history while it was being read. */
-function nullIfDropped(error: unknown): null {
-  if (error instanceof NotInHistory) return null
-  throw error
-}
-
-/** Returns the visible part of a change if it matches the query's filters, else null. */
-async function changeIfMatching(
-  history: History,
-  entry: Entry,
-  { search, author }: { readonly search: ObjectSearch; readonly author: string | undefined },
-  visibility: Visibility,
-): Promise<Change | null> {
-  const { change } = entry
-  // `accessor` is the public id of the author's token, and `claimed` is the unverified name that
-  // the client has given.
-  const authors = [authorText(change.author), change.author.accessor, change.claimed]
-  if (author !== undefined && !authors.some(text => text?.includes(author))) return null
-  if (!(await hasMatchingObject(history, entry, search, visibility))) return null
-  return visibleChange(history, entry, visibility)
+function hasAuthor({ author, claimed }: Change, text: string): boolean {
+  return [authorText(author), author.accessor, claimed].some(name => name?.includes(text))
 }
 
 /** Whether the change has an object that matches the search and that the caller may see. */
@@ -184,9 +164,7 @@ async function visibleChange(
   const mayNameSites = kinds.includes('pool') && totalOf(change.counts) <= SUMMARIZED_MAX
   if (seesAll && !mayNameSites) return change
 
-  const objects = [
-    ...(await foldChanges(history, [entry], visibleObjectsFilter(visibility))).values(),
-  ]
+  const objects = await visibleObjects(history, [entry], visibility)
   if (objects.length === 0) return null
   // The outline has the generated summary, the counts, and the names of the objects.
   const outline = outlineOf(objects)
@@ -196,8 +174,9 @@ async function visibleChange(
   return { ...change, ...outline, summary: summaryBySite(objects) ?? outline.summary }
 }
 
-function visibleObjectsFilter(visibility: Visibility) {
-  return { kind: (kind: string) => visibility.ofKind(kind) !== 'none', object: visibility.sees }
+async function visibleObjects(history: History, entries: Entries, { ofKind, sees }: Visibility) {
+  const filter = { kind: (kind: string) => ofKind(kind) !== 'none', object: sees }
+  return [...(await foldChanges(history, entries, filter)).values()]
 }
 
 /**
@@ -213,15 +192,14 @@ export async function readDifference(
     const entry = await history.find(query.change)
     const change = await visibleChange(history, entry, visibility)
     if (change === null) throw new NotInHistory(`this token may not see change ${query.change}`)
-    const objects = await foldChanges(history, [entry], visibleObjectsFilter(visibility))
-    return { change, ...differencePage([...objects.values()], query) }
+    return { change, ...differencePage(await visibleObjects(history, [entry], visibility), query) }
   }
 
   const since = await history.lastChangeNumberAt(query.since ?? 0)
   const entries = history.after(query.automatic ? LANES : ['people'], since)
-  const objects = await foldChanges(history, entries, visibleObjectsFilter(visibility))
+  const objects = await visibleObjects(history, entries, visibility)
   const automatic = history.head.programs.next - (await history.positionAfter('programs', since))
-  return { since, automatic, ...differencePage([...objects.values()].filter(isChanged), query) }
+  return { since, automatic, ...differencePage(objects.filter(isChanged), query) }
 }
 
 type ObjectIdentity = Pick<ChangedObject, 'kind' | 'id'>

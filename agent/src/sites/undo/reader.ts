@@ -184,3 +184,9 @@ export class History {
 export function isAfter({ number, time }: Pick<Change, 'number' | 'time'>, point: Point): boolean {
   return typeof point === 'number' ? number > point : Date.parse(time) > Date.parse(point)
 }
+
+/** For `catch`: a change may be dropped from the history at any time. */
+export function nullIfDropped(error: unknown): null {
+  if (error instanceof NotInHistory) return null
+  throw error
+}

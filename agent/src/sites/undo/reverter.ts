@@ -4,19 +4,19 @@
  * rights and size, so it can do nothing that the caller could not do by hand. If one of the objects
  * changes between the plan and the write, the write fails and is planned again.
  *
- * An "object" is one thing that a change has touched, such as a site. The objects to restore are
- * the "targets". They are either rules, or `others`, such as nginx files, which their own feature
- * restores. `left` has a note for each object that is not restored.
+ * Every failure is thrown, and feature.ts turns it into a response.
  */
 
 import type { Clock } from '../../lib/os/clock.ts'
 import { oneAtATime } from '../../lib/os/one-at-a-time.ts'
-import { type Refusal, type Reply, refuse } from '../../platform/http/reply.ts'
+import { firstLines } from '../../lib/pure/format.ts'
+import { type Refusal, refuse } from '../../platform/http/reply.ts'
 import type { Request } from '../../platform/http/route.ts'
 import { catchUp } from '../../platform/records.ts'
 import type { Change, Reverted, RollbackRequest, UndoRequest } from '../../types/changes.ts'
-import type { GuardRequest } from '../../types/rules/guards.ts'
+import { Forbidden } from '../changes/plan/rights.ts'
 import {
+  CannotRevert,
   mayAccess,
   RuleRestorer,
   type UndoHandler,
@@ -24,19 +24,20 @@ import {
 } from '../changes/recording/restoring.ts'
 import { authorOf, authorWithChecks, writeFailureResponse } from '../changes/requests.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
-import type { RuleWriteResult } from '../changes/rule-writer.ts'
 import { differencePage, foldChanges } from './fold.ts'
-import { History, NotInHistory } from './reader.ts'
-import {
-  CannotRevert,
-  type RevertContext,
-  rollbackTargets,
-  type Targets,
-  undoTargets,
-} from './targets.ts'
+import { History, nullIfDropped } from './reader.ts'
+import { type RevertContext, rollbackTargets, type Targets, undoTargets } from './targets.ts'
 import { historyClientOf } from './visibility.ts'
 
-type Outcome = Reverted | Reply | Refusal
+/** An undo or a rollback was refused, and nothing was changed. */
+export class RevertRefused extends Error {
+  readonly refusal: Refusal
+
+  constructor(refusal: Refusal) {
+    super(refusal.detail)
+    this.refusal = refusal
+  }
+}
 type HttpRequest = Request<unknown>
 
 interface RevertTargets extends Targets {
@@ -66,7 +67,7 @@ export class Reverter {
    * request may time out, and its client then sends the request again. The repeated request waits
    * for the running operation instead of starting a second one.
    */
-  readonly #running = new Map<string, Promise<Outcome>>()
+  readonly #running = new Map<string, Promise<Reverted>>()
 
   constructor(book: RuleBook, others: readonly UndoHandler[], clock: Pick<Clock, 'clusterMs'>) {
     this.#book = book
@@ -74,53 +75,31 @@ export class Reverter {
     this.#clock = clock
   }
 
-  /** @throws NotInHistory, WriteFailed */
-  undo(
-    httpRequest: HttpRequest,
-    { change: number }: UndoRequest,
-    isPreview: boolean,
-  ): Promise<Outcome> {
-    return this.#revert(
-      httpRequest,
-      isPreview,
-      `change ${number} cannot be undone`,
-      async context => {
-        const entry = await context.history.find(number)
-        const objects = [...(await foldChanges(context.history, [entry])).values()]
-        const author = authorOf(httpRequest)
-        // `rights` is null for a caller without restrictions.
-        const rights = author.rights()
-        if (
-          rights &&
-          !objects.every(object => mayAccess(this.#book.kinds, rights, 'write', object))
-        )
-          return refuse(
-            403,
-            'FORBIDDEN',
-            `change ${number} affects objects outside the scopes of this token`,
-          )
-        return {
-          ...(await undoTargets(context, entry, objects)),
-          marks: { undoes: number },
-          // An undo can bring back secrets that the change has replaced. A token with scopes may do
-          // that only for its own changes. Otherwise the token could obtain secrets that are older
-          // than the token. An `accessor` is the public id of a token.
-          mayRestoreSecrets: rights === null || entry.change.author.accessor === author.accessor,
-        }
-      },
-    )
+  /** @throws RevertRefused, Forbidden, NotInHistory, WriteFailed */
+  undo(httpRequest: HttpRequest, { change: number }: UndoRequest): Promise<Reverted> {
+    return this.#revert(httpRequest, `change ${number} cannot be undone`, async context => {
+      const entry = await context.history.find(number)
+      const objects = [...(await foldChanges(context.history, [entry])).values()]
+      const author = authorOf(httpRequest)
+      const rights = author.rights()
+      if (rights && !objects.every(object => mayAccess(this.#book.kinds, rights, 'write', object)))
+        throw new Forbidden(`change ${number} affects objects outside the scopes of this token`)
+      return {
+        ...(await undoTargets(context, entry, objects)),
+        marks: { undoes: number },
+        // An undo can bring back secrets that the change has replaced. A token with scopes may do
+        // that only for its own changes, or it could obtain secrets that are older than itself.
+        mayRestoreSecrets: rights === null || entry.change.author.accessor === author.accessor,
+      }
+    })
   }
 
   /**
    * Rolls back to a point. Only admins may call it.
-   * @throws NotInHistory, WriteFailed
+   * @throws RevertRefused, NotInHistory, WriteFailed
    */
-  rollBack(
-    httpRequest: HttpRequest,
-    request: RollbackRequest,
-    isPreview: boolean,
-  ): Promise<Outcome> {
-    return this.#revert(httpRequest, isPreview, 'the rollback is not possible', async context => {
+  rollBack(httpRequest: HttpRequest, request: RollbackRequest): Promise<Reverted> {
+    return this.#revert(httpRequest, 'the rollback is not possible', async context => {
       const number = await context.history.lastChangeNumberAt(request.to)
       // A time before the first recorded change is refused, because the state at that time is
       // unknown. In a young cluster, a mistyped date would otherwise remove everything. `head.last`
@@ -134,7 +113,8 @@ export class Reverter {
         throw new CannotRevert(
           `change ${newest} was made after the preview; preview the rollback again`,
         )
-      const backToMs = await timeOfChange(context.history, number)
+      const entry = await context.history.find(number).catch(nullIfDropped)
+      const backToMs = entry ? Date.parse(entry.change.time) : undefined
       return { ...targets, marks: { rollsBackTo: number }, mayRestoreSecrets: true, backToMs }
     })
   }
@@ -146,92 +126,67 @@ export class Reverter {
    */
   #revert(
     httpRequest: HttpRequest,
-    isPreview: boolean,
     title: string,
-    findTargets: (context: RevertContext) => Promise<RevertTargets | Refusal>,
-  ): Promise<Outcome> {
-    // An empty object asks for the guards with their default settings. Undefined checks only for losses.
-    const guards = httpRequest.target.query.get('guards') === 'true' ? {} : undefined
-    const revertWithRetries = async (): Promise<Outcome> => {
+    findTargets: (context: RevertContext) => Promise<RevertTargets>,
+  ): Promise<Reverted> {
+    const { api, target, body, head } = httpRequest
+    const revertWithRetries = async (): Promise<Reverted> => {
       for (let attempt = 1; ; attempt++) {
-        const context = await this.#revertContext(httpRequest)
-        const revertTargets = await findTargets(context)
-        // A result without `marks` is a refusal.
-        if (!('marks' in revertTargets)) return revertTargets
-        const { written, report } = await this.#write(httpRequest, context, revertTargets, {
-          isPreview,
-          guards,
-        })
-        if (written.kind === 'changed') return report
-        if (written.kind === 'refused') throw new CannotRevert(written.why)
-        if (written.kind !== 'conflict' || attempt === ATTEMPTS)
-          return writeFailureResponse(written, httpRequest.api)
+        await catchUp(api.node)
+        const history = await History.of(api.node)
+        const restorer = new RuleRestorer(await this.#book.current(), this.#clock.clusterMs())
+        const context = { history, restorer, otherKinds: this.#others.map(({ kind }) => kind) }
+        try {
+          return await this.#write(httpRequest, context, await findTargets(context))
+        } catch (error) {
+          if (error instanceof CannotRevert)
+            throw new RevertRefused(refuse(409, 'CANNOT_UNDO', `${title}: ${error.message}`))
+          const isConflict = error instanceof RevertRefused && error.refusal.code === 'CONFLICT'
+          if (!isConflict || attempt === ATTEMPTS) throw error
+        }
       }
     }
-
-    const { target, body, head } = httpRequest
-    const key = JSON.stringify([isPreview, target.path, target.search, body, head.token])
-    const outcome =
+    const key = JSON.stringify([
+      isPreviewOf(httpRequest),
+      target.path,
+      target.search,
+      body,
+      head.token,
+    ])
+    const reverted =
       this.#running.get(key) ??
       this.#oneAtATime(revertWithRetries).finally(() => this.#running.delete(key))
-    this.#running.set(key, outcome)
-    return outcome.catch((error: unknown) => {
-      if (!(error instanceof CannotRevert)) throw error
-      return refuse(409, 'CANNOT_UNDO', `${title}: ${error.message}`)
-    })
+    this.#running.set(key, reverted)
+    return reverted
   }
 
-  /**
-   * Waits until this node has applied all committed changes, and reads the history and the rules.
-   */
-  async #revertContext({ api }: HttpRequest): Promise<RevertContext> {
-    await catchUp(api.node)
-    const history = await History.of(api.node)
-    const restorer = new RuleRestorer(await this.#book.current(), this.#clock.clusterMs())
-    return { history, restorer, otherKinds: this.#others.map(({ kind }) => kind) }
-  }
-
-  /**
-   * Writes or previews the restored objects as one change, and builds the response. The response's
-   * field `left` has a note for each object that is not restored.
-   */
+  /** Writes or previews the restored objects as one change, and builds the response. */
   async #write(
     httpRequest: HttpRequest,
     { history, restorer }: RevertContext,
-    revertTargets: RevertTargets,
-    {
-      isPreview,
-      guards,
-    }: { readonly isPreview: boolean; readonly guards: GuardRequest | undefined },
-  ): Promise<{ readonly written: RuleWriteResult; readonly report: Reverted }> {
-    const { node } = httpRequest.api
-    // The restorer reads replaced secrets from `node`, and gets null if the caller may not restore
-    // them. If the rules cannot be restored, `plan` is a string with the reason.
-    const plan = await restorer.plan(
-      revertTargets.rules,
-      revertTargets.mayRestoreSecrets ? node : null,
-    )
-    if (typeof plan === 'string') throw new CannotRevert(plan)
-    const { left, ...others } = await this.#planOtherKinds(httpRequest, revertTargets)
-
-    const author = {
-      ...authorWithChecks(httpRequest, guards, isPreview),
-      reverts: { marks: revertTargets.marks, ...others },
-    }
+    targets: RevertTargets,
+  ): Promise<Reverted> {
+    const { api, target } = httpRequest
+    const isPreview = isPreviewOf(httpRequest)
+    const plan = await restorer.plan(targets.rules, targets.mayRestoreSecrets ? api.node : null)
+    const { left, ...others } = await this.#planOtherKinds(httpRequest, targets)
+    // An empty object asks for the guards with their default settings. Undefined checks only for losses.
+    const guards = target.query.get('guards') === 'true' ? {} : undefined
+    const reverts = { marks: targets.marks, ...others }
+    const author = { ...authorWithChecks(httpRequest, guards, isPreview), reverts }
     const written = isPreview
-      ? await this.#book.preview(plan.changes, node, author)
-      : await this.#book.writeAll(plan.changes, node, author)
-
-    const notes = [...this.#rolloutNote(revertTargets, isPreview), ...left, ...revertTargets.left]
-    const omitted = notes.length - NOTES_MAX
-    const report = {
-      ...(written.kind === 'changed' && written.change && { change: written.change }),
+      ? await this.#book.preview(plan.changes, api.node, author)
+      : await this.#book.writeAll(plan.changes, api.node, author)
+    if (written.kind === 'refused') throw new CannotRevert(written.why)
+    if (written.kind !== 'changed') throw new RevertRefused(writeFailureResponse(written, api))
+    const notes = [...this.#rolloutNote(targets, isPreview), ...left, ...targets.left]
+    return {
+      ...(written.change && { change: written.change }),
       ...differencePage([...plan.objects, ...others.objects], FIRST_PAGE),
-      left: [...notes.slice(0, NOTES_MAX), ...(omitted > 0 ? [`and ${omitted} more stay`] : [])],
+      left: firstLines(notes, NOTES_MAX),
       newest: await lastChangeByPerson(history),
-      ...(written.kind === 'changed' && { findings: written.counts.findings }),
+      findings: written.counts.findings,
     }
-    return { written, report }
   }
 
   /**
@@ -244,17 +199,11 @@ export class Reverter {
   ): Promise<UndoPlan> {
     const plans: UndoPlan[] = []
     for (const other of this.#others) {
-      const objectsOfKind = objects.filter(({ kind }) => kind === other.kind)
-      const withoutDigests = objectsOfKind.map(({ kind, id, before, after }) => ({
-        kind,
-        id,
-        before,
-        after,
-      }))
-      if (withoutDigests.length === 0) continue
-      const undoPlan = await other.planUndo(withoutDigests, historyClientOf(httpRequest), backToMs)
-      if (typeof undoPlan === 'string') throw new CannotRevert(undoPlan)
-      plans.push(undoPlan)
+      const own = objects
+        .filter(({ kind }) => kind === other.kind)
+        .map(({ kind, id, before, after }) => ({ kind, id, before, after }))
+      if (own.length > 0)
+        plans.push(await other.planUndo(own, historyClientOf(httpRequest), backToMs))
     }
     return {
       operations: plans.flatMap(undoPlan => undoPlan.operations),
@@ -272,19 +221,14 @@ export class Reverter {
   }
 }
 
-/** Returns Unix time in ms; undefined if the history does not have the change. */
-async function timeOfChange(history: History, number: number): Promise<number | undefined> {
-  try {
-    return Date.parse((await history.find(number)).change.time)
-  } catch (error) {
-    if (error instanceof NotInHistory) return undefined
-    throw error
-  }
-}
-
 /** Returns the number of the last change that is not automatic, or 0. */
 async function lastChangeByPerson(history: History): Promise<number> {
   // The history's list `people` has the changes that are not automatic. `next` is the position
   // after the last of them.
   return (await history.at('people', history.head.people.next - 1))?.change.number ?? 0
+}
+
+/** GET is the preview, and POST makes the change. */
+function isPreviewOf({ incoming }: HttpRequest): boolean {
+  return incoming.method !== 'POST'
 }

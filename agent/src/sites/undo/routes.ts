@@ -8,6 +8,7 @@
  */
 
 import { z } from 'zod'
+import { groupBy } from '../../lib/pure/group-by.ts'
 import { checkOperator } from '../../platform/http/access.ts'
 import {
   header,
@@ -15,7 +16,7 @@ import {
   THROUGH_GATEWAY,
   index as wholeNumberSchema,
 } from '../../platform/http/operation.ts'
-import { isRefusal, type Refusal, type Reply, refuse } from '../../platform/http/reply.ts'
+import { type Refusal, refuse } from '../../platform/http/reply.ts'
 import {
   FOR_ADMINS,
   firstFault,
@@ -33,9 +34,11 @@ import {
   difference,
   NOTE_HEADERS,
   ROLLBACK_PATH,
+  type RollbackRequest,
   reverted,
   rollbackRequest,
   UNDO_PATH,
+  type UndoRequest,
   undoRequest,
 } from '../../types/changes.ts'
 import type { UndoHandler } from '../changes/recording/restoring.ts'
@@ -152,12 +155,8 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
       // Every kind of object can be undone, except a purge of the cache.
       const undoable = [...kinds.map(({ name }) => name), ...others.map(({ kind }) => kind)]
       const canUndo = (kind: string): boolean => kind !== 'purge' && undoable.includes(kind)
-      return listChanges(
-        await readLatestHistory(request),
-        parameters,
-        visibilityOf(request, kinds),
-        canUndo,
-      )
+      const history = await readLatestHistory(request)
+      return listChanges(history, parameters, visibilityOf(request, kinds), canUndo)
     }),
   }),
   route(`GET ${DIFF_PATH}`, {
@@ -196,11 +195,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
       ...GUARD_PARAMETERS,
     ],
     examples: [{ name: 'no such change', target: `${UNDO_PATH}?change=999999`, status: 404 }],
-    handle: withQuery(
-      z.object({ change: wholeNumberParameter }),
-      async (service, request, parameters) =>
-        withDetails(service, request, await service.reverter.undo(request, parameters, true)),
-    ),
+    handle: withQuery(z.object({ change: wholeNumberParameter }), undo),
   }),
   route(`POST ${UNDO_PATH}`, {
     ...WRITING,
@@ -209,8 +204,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
     summary: 'Take one change back by a new change, unless later changes depend on it.',
     body: { schema: undoRequest },
     examples: [{ name: 'no such change', body: { change: 999_999 }, status: 404 }],
-    handle: async (service: Service, request) =>
-      withDetails(service, request, await service.reverter.undo(request, request.body, false)),
+    handle: (service: Service, request) => undo(service, request, request.body),
   }),
   route(`GET ${ROLLBACK_PATH}`, {
     ...PREVIEW,
@@ -222,11 +216,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
       ...GUARD_PARAMETERS,
     ],
     examples: [{ name: 'no such change', target: `${ROLLBACK_PATH}?to=999999`, status: 404 }],
-    handle: withQuery(
-      z.object({ to: pointParameter, withBans: flagParameter }),
-      async (service, request, parameters) =>
-        withDetails(service, request, await service.reverter.rollBack(request, parameters, true)),
-    ),
+    handle: withQuery(z.object({ to: pointParameter, withBans: flagParameter }), rollBack),
   }),
   route(`POST ${ROLLBACK_PATH}`, {
     ...WRITING,
@@ -235,8 +225,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
       'Bring sites, pools, rules and nginx files back to an earlier state, by one new change.',
     body: { schema: rollbackRequest },
     examples: [{ name: 'no such change', body: { to: 999_999 }, status: 404 }],
-    handle: async (service: Service, request) =>
-      withDetails(service, request, await service.reverter.rollBack(request, request.body, false)),
+    handle: (service: Service, request) => rollBack(service, request, request.body),
   }),
 ]
 
@@ -265,13 +254,11 @@ async function readLatestHistory({ api }: Request): Promise<History> {
 async function withDetails<Page extends { readonly objects: readonly ChangedObject[] }>(
   { kinds, others }: Service,
   request: Request<unknown>,
-  page: Page | Reply | Refusal,
-): Promise<Page | Reply | Refusal> {
-  if (isRefusal(page) || !('objects' in page)) return page
+  page: Page,
+): Promise<Page> {
   const seesSecrets = authorOf(request).rights() === null
   const objects: ChangedObject[] = []
-  for (const kind of new Set(page.objects.map(object => object.kind))) {
-    const objectsOfKind = page.objects.filter(object => object.kind === kind)
+  for (const [kind, objectsOfKind] of groupBy(page.objects, object => object.kind)) {
     const other = others.find(candidate => candidate.kind === kind)
     if (other) objects.push(...(await other.reveal(objectsOfKind, historyClientOf(request))))
     else if (!seesSecrets && kinds.some(({ name }) => name === kind))
@@ -279,4 +266,12 @@ async function withDetails<Page extends { readonly objects: readonly ChangedObje
     else objects.push(...objectsOfKind)
   }
   return { ...page, objects }
+}
+
+async function undo(service: Service, request: Request<unknown>, asked: UndoRequest) {
+  return withDetails(service, request, await service.reverter.undo(request, asked))
+}
+
+async function rollBack(service: Service, request: Request<unknown>, asked: RollbackRequest) {
+  return withDetails(service, request, await service.reverter.rollBack(request, asked))
 }

@@ -13,20 +13,14 @@
  */
 
 import { forEachInTurns } from '../../lib/os/turns.ts'
+import { firstLines } from '../../lib/pure/format.ts'
 import { type Entry, LANES, type RecordedObject } from '../../platform/history/storage.ts'
 import { authorText } from '../../types/change-words.ts'
 import type { Change, RollbackRequest } from '../../types/changes.ts'
-import { type RuleRestorer, whyNotUndone } from '../changes/recording/restoring.ts'
+import { CannotRevert, type RuleRestorer, whyNotUndone } from '../changes/recording/restoring.ts'
 import { SITE_PART_KINDS, siteOf } from '../model/change-text/object-lines.ts'
-import { foldChanges, isChanged, type NetChange, objectKey } from './fold.ts'
+import { foldChanges, isChanged, type NetChange, objectKey, reasonOf } from './fold.ts'
 import { type History, isAfter } from './reader.ts'
-
-/**
- * An undo or rollback is not possible, and nothing was changed. The message is for the operator.
- */
-export class CannotRevert extends Error {
-  override readonly name = 'CannotRevert'
-}
 
 export interface Targets {
   /** The rules to restore. */
@@ -108,11 +102,9 @@ async function laterSiteChangeNotes(
     kind: kind => SITE_PART_KINDS.includes(kind),
     object: object => sites.has(siteOf(object) ?? '') && !namesInChange.has(objectKey(object)),
   })
-  const notes = [...later.values()].filter(isChanged).map(object => {
-    const { by } = object
-    const reason = by.message === undefined ? '' : ` (${by.message})`
-    return `the later change ${by.number}${reason} of site ${siteOf(object)} stays; "raft-nginx undo ${by.number}" takes it back`
-  })
+  const noteOf = (object: NetChange): string =>
+    `the later change ${object.by.number}${reasonOf(object.by)} of site ${siteOf(object)} stays; "raft-nginx undo ${object.by.number}" takes it back`
+  const notes = [...later.values()].filter(isChanged).map(noteOf)
   return [...new Set(notes)]
 }
 
@@ -219,14 +211,13 @@ function conflictText(
   const lines = conflicts.slice(0, CONFLICTS_SHOWN).map(object => {
     const { by, after } = later.get(objectKey(object)) ?? {}
     if (by === undefined) return `${objectKey(object)} has changed since`
-    const reason = by.message === undefined ? '' : ` (${by.message})`
     const verb = after === null ? 'removed' : 'changed'
-    return `change ${by.number} by ${authorText(by.author)}${reason} has ${verb} ${objectKey(object)}`
+    return `change ${by.number} by ${authorText(by.author)}${reasonOf(by)} has ${verb} ${objectKey(object)}`
   })
-  const more = conflicts.length - lines.length
+
   return [
     'later changes depend on it:',
-    ...[...lines, ...(more > 0 ? [`and ${more} more`] : [])].map(line => `  ${line}`),
+    ...firstLines(lines, CONFLICTS_SHOWN, conflicts.length - lines.length).map(line => `  ${line}`),
     `Undo those first, or undo them all with "raft-nginx rollback --to ${number - 1}"`,
   ].join('\n')
 }

@@ -24,6 +24,7 @@ import {
 import { commit, type RecordNode, type RecordReader } from '../../platform/records.ts'
 import type { Operation } from '../../store/api/kv/transaction.ts'
 import { authorText, titleOf } from '../../types/change-words.ts'
+import { reasonOf } from './fold.ts'
 import { History } from './reader.ts'
 
 export type RetentionLimits = Readonly<
@@ -62,10 +63,8 @@ export async function trimHistory(
       const { head, index } = await readHead(node)
       const { lane, operations } = await planDeletions(new History(node, head), name, nowMs, bounds)
       if (operations.length === 0) break
-      await commit(node, [
-        ...operations,
-        HEAD.set('', { ...head, [name]: lane }, { ifIndex: index }),
-      ])
+      operations.push(HEAD.set('', { ...head, [name]: lane }, { ifIndex: index }))
+      await commit(node, operations)
     }
   }
 
@@ -75,11 +74,8 @@ export async function trimHistory(
     if (timeMs + ABANDONED_MS > nowMs) continue
     const parts = partDeletions({ id: record.id, count })
     // `check` makes the transaction fail if the record has changed meanwhile.
-    await commit(node, [
-      UNCOMMITTED_PARTS.check(record),
-      UNCOMMITTED_PARTS.delete(record.id),
-      ...parts,
-    ])
+    const unlisting = [UNCOMMITTED_PARTS.check(record), UNCOMMITTED_PARTS.delete(record.id)]
+    await commit(node, [...unlisting, ...parts])
   }
 }
 
@@ -137,11 +133,11 @@ export class ChangeLogger {
     if (history.head.last <= this.#lastLogged) return
     for await (const { change } of history.after(LANES, this.#lastLogged || this.#start)) {
       // `claimed` is the unverified name that the client has given, and `via` is its command.
-      const { number, author, claimed, via, message, automatic } = change
-      const reason = message === undefined ? '' : ` (${message})`
+      const { number, author, claimed, via, automatic } = change
+
       this.#logger.info(
         { change: number, author, claimed, via, automatic },
-        `change ${number} by ${authorText(author)}: ${titleOf(change)}${reason}`,
+        `change ${number} by ${authorText(author)}: ${titleOf(change)}${reasonOf(change)}`,
       )
       this.#lastLogged = number
     }

@@ -5,6 +5,8 @@ export type { Finding, GuardRequest, Severities, Severity }
 
 /** The code of the response with which guards refuse a change. */
 export const GUARD_REFUSED = 'GUARD_REFUSED'
+/** `/v1/sites` has this code instead if backends do not respond. The client may wait and retry. */
+export const SERVERS_SILENT = 'SERVERS_SILENT'
 
 /** Gives all these reasons one severity. */
 export function severitiesOf(reasons: readonly string[], given: Severity): Severities {

@@ -7,10 +7,11 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { sendConfirmed } from '../../../cli/ask.ts'
-import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
+import { jsonRequest } from '../../../cli/client.ts'
 import { CommandError, EXIT, failure, unsettled } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { acceptedBody } from '../../changes/cli/send.ts'
+import { submit } from '../../changes/cli/submit.ts'
 import type { CertificateList, ImportedName } from '../api-types.ts'
 import { CERTIFICATES_PATH } from '../messages.ts'
 import { awaitLateGateways, requireActiveOnGateways } from './reloads.ts'
@@ -91,15 +92,14 @@ export async function postChange<Reply = ImportedName>(
   // The request is not redirected to the leader, because the body may hold a secret and the
   // leader's own port is plain HTTP. The agent that receives the request forwards it to the leader
   // over an encrypted connection.
-  const answer = await sendConfirmed(context, force =>
-    client.with({ timeoutMs, followLeader: false }).send({
+  return submit(context, async ({ force }) => {
+    const answer = await client.with({ timeoutMs, followLeader: false }).send({
       ...jsonRequest('POST', checks.pathOf(path, force), body),
       // These requests may be sent again if their response is lost. `issue` is `cert add`.
       repeatable: ['issue', 'import', 'trial'].includes(action),
-    }),
-  )
-  if (answer.status !== 200) throw answerError(answer)
-  return parseBody<Reply>(answer)
+    })
+    return acceptedBody<Reply>(answer)
+  })
 }
 
 export function fetchList({ client }: Context, query = ''): Promise<CertificateList> {

@@ -4,11 +4,9 @@
  * and waits until the gateways apply them. The other writing functions build on it.
  */
 
-import { randomInt } from 'node:crypto'
-import { setTimeout as pause } from 'node:timers/promises'
-import { CommandError, failure } from '../../../cli/command-error.ts'
+import { type CommandError, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
-import { GUARD_REFUSED, type Severities } from '../../../types/rules/guards.ts'
+import type { Severities } from '../../../types/rules/guards.ts'
 import type { ListedRule, RuleChange } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { type ChangeFormatter, changeSummaryLines } from './change-text.ts'
@@ -16,20 +14,15 @@ import { confirmChanges } from './confirm.ts'
 import { listRules } from './list-rules.ts'
 import { planLocally } from './local-plan.ts'
 import { isImport } from './send.ts'
-import { type GuardSettings, submitChanges } from './submit.ts'
+import { type GuardSettings, retryOnConflict, submitChanges } from './submit.ts'
 import { reportAndConfirm } from './wait.ts'
 
-// The fleet's part of the context of commands.
+// What sites add to the context of commands.
 declare module '../../../cli/context.ts' {
   interface Context {
     readonly ruleKinds: readonly RuleKind[]
   }
 }
-
-/** The maximum number of attempts of `updateRules`. */
-const ATTEMPTS_MAX = 30
-/** The longest random pause between two attempts. */
-const PAUSE_MS_MAX = 200
 
 interface RuleWithIndex<Rule> {
   readonly rule: Rule
@@ -139,30 +132,14 @@ export async function removeRules(
   return changeRules(context, changes, { unlessRemoved: noSuchRule(kind, ids) })
 }
 
-/**
- * Makes the changes that `buildChanges` returns. If another client has changed one of the rules
- * meanwhile, it builds the changes again and retries. So two operators who drain different backends
- * of a pool at the same time both succeed.
- */
-export async function updateRules(
+/** Makes the changes that `buildChanges` returns, and builds them again after a conflict. */
+export function updateRules(
   context: Context,
   buildChanges: () => Promise<readonly RuleChange[]>,
   wording?: ChangeFormatter,
   guards?: GuardSettings,
 ): Promise<void> {
-  for (let attempt = 1; ; attempt++) {
-    const changes = await buildChanges()
-    try {
-      return await changeRules(context, changes, { wording, guards })
-    } catch (error) {
-      // Status 409 means a concurrent edit, unless nginx's memory is full, a rollout is running, or
-      // a guard has refused the change.
-      const isConflict =
-        error instanceof CommandError &&
-        error.status === 409 &&
-        !['NO_ROOM', 'ROLLOUT_RUNNING', GUARD_REFUSED].includes(error.code ?? '')
-      if (!isConflict || attempt === ATTEMPTS_MAX) throw error
-    }
-    await pause(randomInt(PAUSE_MS_MAX))
-  }
+  return retryOnConflict(async () =>
+    changeRules(context, await buildChanges(), { wording, guards }),
+  )
 }

@@ -14,10 +14,7 @@ export type Query = Partial<
  * such as the total and the state of nginx's memory.
  */
 export function fetchRulePage({ client }: Context, query: Query): Promise<RuleList> {
-  const parameters = Object.entries(query).flatMap(([name, value]) =>
-    value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
-  )
-  return client.get(`${RULES_PATH}?${parameters.join('&')}`)
+  return client.get(pathWithQuery(RULES_PATH, query))
 }
 
 /**
@@ -32,4 +29,13 @@ export async function listRules(context: Context, query: Query): Promise<ListedR
     rules.push(...page.rules)
     if (page.rules.length === 0 || rules.length >= page.total) return rules
   }
+}
+
+export type QueryValues = Readonly<Record<string, string | number | boolean | undefined>>
+
+export function pathWithQuery(path: string, query: QueryValues): string {
+  const given = Object.entries(query).flatMap(([name, value]) =>
+    value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
+  )
+  return `${path}?${given.join('&')}`
 }

@@ -12,20 +12,19 @@ import { ownScopes } from '../../../cli/own-scopes.ts'
 import { SystemClock } from '../../../lib/os/clock.ts'
 import { finish, type Work } from '../../../lib/pure/work.ts'
 import { GATEWAY_KIND, GROUP_KIND } from '../../../types/rules/groups.ts'
-import type { GuardRequest } from '../../../types/rules/guards.ts'
+import type { Finding, GuardRequest } from '../../../types/rules/guards.ts'
 import type { ListedRule, RuleChange, RulesChanged } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
 import { GATEWAY } from '../active/groups.ts'
 import type { Guard } from '../guards/guard.ts'
 import { GuardRun } from '../guards/guard-run.ts'
-import { REACH_GUARDS } from '../guards/reach.ts'
 import { ChangePlan, type StoredRules } from '../plan/change-plan.ts'
 import type { MemberAddresses } from '../plan/guarded-backends.ts'
 import { RuleRights } from '../plan/rights.ts'
 import { checkRoom, NoRoom, URGENT_CHANGES_MAX } from '../plan/room.ts'
-import { rulesSnapshot } from '../plan/snapshot.ts'
+import { indexRulesByKind, rulesSnapshot } from '../plan/snapshot.ts'
 import { BadRule, kindNamed, parseId } from '../plan/validation.ts'
 import { fetchRulePage, listRules, type Query } from './list-rules.ts'
-import { type SendResult, sendChanges } from './send.ts'
 
 /**
  * Up to this many rules are read one by one. For more changes, all rules of their kind are read.
@@ -86,7 +85,7 @@ async function buildLocalPlan(
   for (const { kind, id } of rights ? normalized.slice(0, SINGLE_READS_MAX) : [])
     await fetchRulePage(context, { kind, id })
 
-  const snapshot = rulesSnapshot(kinds, byKind(listed), faults)
+  const snapshot = rulesSnapshot(kinds, indexRulesByKind(listed), faults)
   // A reviewer checks a change against all rules of its kind, for example for redirect loops. Only
   // a preview needs that here, because the leader runs the reviewers for a write.
   const stored: StoredRules = preview ? snapshot : { ...snapshot, reviewerOf: noReviewer }
@@ -122,9 +121,8 @@ function* noReviewer(): Work<undefined> {
 async function fetchTokenRights(context: Context): Promise<RuleRights | null> {
   const scopes = await ownScopes(context)
   if (scopes === null) return null
-  const { members } = await context.client.get<{ members: MemberAddresses[] }>(
-    '/v1/cluster/members',
-  )
+  const path = '/v1/cluster/members'
+  const { members } = await context.client.get<{ members: MemberAddresses[] }>(path)
   return new RuleRights(scopes, members)
 }
 
@@ -136,21 +134,16 @@ async function readRulesForPlan(
   context: Context,
   changes: readonly RuleChange[],
 ): Promise<ListedRule[]> {
-  const conflictingKinds = context.ruleKinds
-    .filter(({ conflict }) => conflict)
-    .map(({ name }) => name)
-  const touchedKinds = [...new Set(changes.map(({ kind }) => kind))]
+  const { ruleKinds, preview } = context
+  const touched = new Set(changes.map(({ kind }) => kind))
   // Rules of the kind `registered` hold the backends that have added themselves to a pool.
-  const hasBackends = touchedKinds.includes('pool') || touchedKinds.includes('registered')
-  const kindsReadInFull = new Set([
-    ...(hasBackends || touchedKinds.some(kind => conflictingKinds.includes(kind))
-      ? conflictingKinds
-      : []),
-    ...(changes.length > SINGLE_READS_MAX ? touchedKinds : []),
-    ...context.ruleKinds
-      .filter(({ name, reviewer }) => context.preview && reviewer && touchedKinds.includes(name))
-      .map(({ name }) => name),
-  ])
+  const hasBackends = touched.has('pool') || touched.has('registered')
+  const mayConflict =
+    hasBackends || ruleKinds.some(({ name, conflict }) => conflict && touched.has(name))
+  const isReadInFull = ({ name, conflict, reviewer }: RuleKind) =>
+    (mayConflict && conflict) ||
+    (touched.has(name) && (changes.length > SINGLE_READS_MAX || (preview && reviewer)))
+  const kindsReadInFull = new Set(ruleKinds.filter(isReadInFull).map(({ name }) => name))
 
   const queries: Query[] = [
     ...[...kindsReadInFull].map(kind => ({ kind })),
@@ -189,13 +182,6 @@ function listIfAllowed(context: Context, query: Query): Promise<ListedRule[]> {
   })
 }
 
-function byKind(rules: readonly ListedRule[]): (kind: string) => ReadonlyMap<string, ListedRule> {
-  const kinds = new Map<string, Map<string, ListedRule>>()
-  for (const listed of rules)
-    kinds.set(listed.kind, (kinds.get(listed.kind) ?? new Map()).set(listed.id, listed))
-  return kind => kinds.get(kind) ?? new Map()
-}
-
 /** A request for the leader would wait for an election until its timeout, which a preview has no need of. */
 export async function isPreviewWithoutLeader({ preview, client }: Context): Promise<boolean> {
   if (!preview) return false
@@ -211,35 +197,24 @@ export function isUnjudged({ preview }: Context, error: unknown): error is Comma
   )
 }
 
-interface Judgement {
-  readonly request: GuardRequest
-  /** Besides those of the engine. */
-  readonly guards: readonly Guard[]
-  /** Null: the leader will name the mistake. */
-  readonly local: LocalPlan | null
-}
-
-export async function previewLocally(
-  context: Context,
-  changes: readonly RuleChange[],
-  { request, guards, local }: Judgement,
-): Promise<SendResult> {
-  if (local === null) return sendChanges(context, changes)
-  const { plan, counts } = local
-  await context.checks.warnOrRefuse(plan.warnings)
+/** Runs guards as the leader would. */
+export async function runGuardsLocally(
+  { checks }: Context,
+  plan: ChangePlan,
+  guards: readonly Guard[],
+  request: GuardRequest,
+): Promise<Finding[]> {
   const run = new GuardRun({
-    guards: [...REACH_GUARDS, ...guards],
+    guards,
     request,
     clock: new SystemClock(),
-    isStrict: () => context.checks.isStrict(),
+    isStrict: () => checks.isStrict(),
     // Only a gateway with labels can be in a group.
     gateways: () => [...plan.all(GATEWAY).keys()],
   })
-  let findings = await run.check(plan)
-  while (findings === null) {
+  for (;;) {
+    const findings = await run.check(plan)
+    if (findings !== null) return findings
     await run.settled()
-    findings = await run.check(plan)
   }
-  if (findings.some(({ refuses }) => refuses)) return { findings }
-  return { counts, findings, planned: plan.describe(changes) }
 }

@@ -8,7 +8,13 @@ import { randomUUID } from 'node:crypto'
 import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
-import { type Finding, GUARD_REFUSED, type GuardRequest } from '../../../types/rules/guards.ts'
+import type { Answer } from '../../../cli/endpoint.ts'
+import {
+  type Finding,
+  GUARD_REFUSED,
+  type GuardRequest,
+  SERVERS_SILENT,
+} from '../../../types/rules/guards.ts'
 import {
   CHANGES_MAX,
   IMPORTS_PATH,
@@ -17,6 +23,7 @@ import {
   type RuleChange,
   type RulesChanged,
 } from '../../model/rules/api-types.ts'
+import { inBatches } from '../store/batches.ts'
 import { explainedError, newPartsIn } from '../upgrade-advice.ts'
 
 /**
@@ -25,28 +32,47 @@ import { explainedError, newPartsIn } from '../upgrade-advice.ts'
  */
 export const SINGLE_REQUEST_CHANGES_MAX = 250
 /**
- * No further changes are added to a request once it has reached this size, which is half of the
- * largest body that an agent accepts.
- */
-const BATCH_BYTES_MAX = 512 * 1024
-/**
  * The maximum number of attempts at an import. An import must start over after an election, because
  * the new leader does not have the parts that were already sent.
  */
 const IMPORT_ATTEMPTS = 4
 
-/** The leader's response. */
-export interface SendResult {
-  /** The numbers of written, removed and unchanged rules. They are missing after a refusal. */
-  readonly counts?: RulesChanged
-  /** The risks that the leader's safety checks (guards) have found. */
+/** The result of a change that the leader has accepted. */
+export interface AcceptedChange {
+  readonly counts: RulesChanged
   readonly findings?: readonly Finding[] | undefined
+  /** The planned changes, which the leader does not return for an import. */
   readonly planned?: readonly PlannedChange[] | undefined
+}
+
+/** Guards have refused a change. */
+export class GuardRefusal extends CommandError {
+  /** Only those that refuse. */
+  readonly findings: readonly Finding[]
+
+  constructor(message: string, findings: readonly Finding[], code = GUARD_REFUSED) {
+    super(EXIT.failed, message, { status: 409, code })
+    this.findings = findings.filter(({ refuses }) => refuses)
+  }
+}
+
+/** Like `answerError`, but a `GuardRefusal` if the response has findings. */
+export function responseError(response: Answer): CommandError {
+  const error = answerError(response)
+  if (error.code !== GUARD_REFUSED && error.code !== SERVERS_SILENT) return error
+  const { findings } = parseBody<{ findings: Finding[] }>(response)
+  return new GuardRefusal(error.message, findings, error.code)
+}
+
+/** Returns the JSON of a successful response. @throws CommandError */
+export function acceptedBody<Reply>(response: Answer): Reply {
+  if (response.status !== 200) throw responseError(response)
+  return parseBody(response)
 }
 
 /** Whether the changes are too many or too large for one request. */
 export function isImport(changes: readonly RuleChange[]): boolean {
-  const [first = []] = splitIntoBatches(changes, SINGLE_REQUEST_CHANGES_MAX)
+  const [first = []] = inBatches(changes, SINGLE_REQUEST_CHANGES_MAX)
   return first.length < changes.length
 }
 
@@ -58,50 +84,43 @@ export async function sendChanges(
   context: Context,
   changes: readonly RuleChange[],
   guards?: GuardRequest,
-): Promise<SendResult> {
+): Promise<AcceptedChange> {
   if (isImport(changes)) return importWithRetries(context, changes, guards)
   return sendSingleRequest(context, changes, guards)
 }
 
-/**
- * Posts a request and returns the response body, or only the findings if a guard refuses the
- * changes.
- */
+/** Posts changes, and returns the body of the response. */
 async function post<Reply>(
   context: Context,
   path: string,
   body: { readonly changes: readonly RuleChange[]; readonly [field: string]: unknown },
-): Promise<Reply | { readonly refusal: readonly Finding[] }> {
-  const { client, checks, preview, ruleKinds } = context
-  // `pathOf` adds the command's `--strict` or `--no-strict` to the path.
+): Promise<Reply> {
+  const { client, checks, ruleKinds } = context
   const request = jsonRequest('POST', checks.pathOf(path), body)
-  // In a preview the client refuses to send a POST. This POST is allowed, since it writes nothing.
-  const sender = preview ? client.with({ mayWrite: true }) : client
+  // In a preview the client refuses to send a POST. This POST is allowed, since it then writes nothing.
+  const sender = context.preview ? client.with({ mayWrite: true }) : client
   const response = await sender.send({ ...request, repeatable: true })
-  if (response.status === 200) return parseBody<Reply>(response)
-  const error = answerError(response)
-  // If the agent is too old for a field of the changes, `explainedError` says so.
-  if (error.code !== GUARD_REFUSED)
-    throw await explainedError(context, error, () => newPartsIn(ruleKinds, body.changes))
-  return { refusal: parseBody<{ findings: Finding[] }>(response).findings }
+  if (response.status === 200) return parseBody(response)
+  const newParts = () => newPartsIn(ruleKinds, body.changes)
+  throw await explainedError(context, responseError(response), newParts)
 }
 
 function warnAndBuildResult(
   { checks }: Context,
   { findings, changes, ...counts }: RulesChanged,
-): SendResult {
+): AcceptedChange {
   checks.warn(counts.warnings)
   return { counts, findings, planned: changes }
 }
 
-async function sendSingleRequest(
+export async function sendSingleRequest(
   context: Context,
   changes: readonly RuleChange[],
   guards?: GuardRequest,
-): Promise<SendResult> {
+): Promise<AcceptedChange> {
   const path = context.preview ? '/v1/rules/preview' : '/v1/rules'
   const reply = await post<RulesChanged>(context, path, { changes, guards })
-  if ('refusal' in reply) return { findings: reply.refusal }
+
   const { written, removed, unchanged } = reply
   return { ...warnAndBuildResult(context, reply), counts: { written, removed, unchanged } }
 }
@@ -110,8 +129,8 @@ async function importWithRetries(
   context: Context,
   changes: readonly RuleChange[],
   guards: GuardRequest | undefined,
-): Promise<SendResult> {
-  const batches = [...splitIntoBatches(changes, CHANGES_MAX)]
+): Promise<AcceptedChange> {
+  const batches = [...inBatches(changes, CHANGES_MAX)]
   for (let attempt = 1; ; attempt++) {
     try {
       return await sendImport(context, batches, guards)
@@ -127,7 +146,7 @@ async function sendImport(
   context: Context,
   batches: readonly (readonly RuleChange[])[],
   guards: GuardRequest | undefined,
-): Promise<SendResult> {
+): Promise<AcceptedChange> {
   const common = { id: randomUUID(), guards, ...(context.preview && { preview: true }) }
   for (let part = 0; ; part++) {
     const isLast = part >= batches.length - 1
@@ -148,25 +167,7 @@ async function sendImport(
         null,
       )
     })
-    if ('refusal' in reply) return { findings: reply.refusal }
+
     if (reply.counts !== undefined) return warnAndBuildResult(context, reply.counts)
   }
-}
-
-/** Splits the changes into batches, each ending at `countMax` changes or at `BATCH_BYTES_MAX`. */
-function* splitIntoBatches(
-  changes: readonly RuleChange[],
-  countMax: number,
-): Generator<RuleChange[]> {
-  let batch: RuleChange[] = []
-  let bytes = 0
-  for (const change of changes) {
-    batch.push(change)
-    bytes += Buffer.byteLength(JSON.stringify(change))
-    if (batch.length < countMax && bytes < BATCH_BYTES_MAX) continue
-    yield batch
-    batch = []
-    bytes = 0
-  }
-  if (batch.length > 0) yield batch
 }

@@ -1,38 +1,45 @@
 /**
- * Submits a command's changes of rules to the leader, and handles the findings of its guards. A
- * guard is a safety check, and a finding is a risk that it reports, with a reason code and a
- * severity. Depending on the findings, the command prints warnings, waits and tries again, asks the
- * user, or fails.
+ * The one path by which a command submits a change to the leader. `submit` handles the findings of
+ * the leader's guards: it waits and tries again, asks the user, or fails. `retryOnConflict` repeats
+ * a change that another client has come between.
  *
  * The severity `refuse` always refuses the change. `warn` refuses it only in strict mode, which the
  * cluster's setting or `--strict` turns on. `confirm` refuses it until the user accepts the loss.
  */
+
+import { randomInt } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
 import { confirmLosses } from '../../../cli/ask.ts'
-import { CommandError, EXIT } from '../../../cli/command-error.ts'
+import { CommandError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { strictRefusal } from '../../../platform/strict.ts'
 import {
   type Finding,
   findingText,
-  GUARD_REFUSED,
   type GuardRequest,
   messagesOf,
   type Severities,
   severitiesOf,
 } from '../../../types/rules/guards.ts'
-import type { PlannedChange, RuleChange, RulesChanged } from '../../model/rules/api-types.ts'
+import type { RuleChange } from '../../model/rules/api-types.ts'
 import type { Guard } from '../guards/guard.ts'
+import { REACH_GUARDS } from '../guards/reach.ts'
 import {
   isPreviewWithoutLeader,
   isUnjudged,
   type LocalPlan,
   planLocally,
-  previewLocally,
+  runGuardsLocally,
 } from './local-plan.ts'
-import { type SendResult, sendChanges } from './send.ts'
+import { type AcceptedChange, GuardRefusal, sendChanges } from './send.ts'
 
 const PAUSE_MS = 250
+const CONFLICTS_MAX = 30
+/** The longest random pause after a conflict, which keeps two writers from colliding again. */
+const CONFLICT_PAUSE_MS_MAX = 200
+
+/** The advice after backends have not responded in time. The flag that overrides them follows. */
+export const AFTER_WAIT_REMEDY = 'Fix this, wait longer with --wait, or add'
 
 /** A command's settings for the guards. Without them, each reason has its guard's default severity. */
 export interface GuardSettings {
@@ -49,12 +56,71 @@ export interface GuardSettings {
   readonly forLocalPreview?: readonly Guard[]
 }
 
-/** The result of a change that the leader has accepted. */
-export interface AcceptedChange {
-  readonly counts: RulesChanged
-  readonly findings?: readonly Finding[]
-  /** The planned changes, which the leader does not return for an import. */
-  readonly planned?: readonly PlannedChange[] | undefined
+export interface Attempt {
+  /** Whether the user has accepted the losses. */
+  readonly force: boolean
+  /** The reasons for which the command still waits. */
+  readonly awaited: readonly string[]
+}
+
+/**
+ * Calls `send` until the guards accept the change.
+ * @param send throws a `GuardRefusal`, which ends the command unless time or the user can clear it
+ * @throws CommandError
+ */
+export async function submit<Result>(
+  context: Context,
+  send: (attempt: Attempt) => Promise<Result>,
+  { wait = { reasons: [], ms: 0 }, describe = findingText }: GuardSettings = {},
+): Promise<Result> {
+  const end = performance.now() + (context.preview ? 0 : wait.ms)
+  let force = false
+  let isQuiet = context.json
+  for (;;) {
+    const awaited = performance.now() < end ? wait.reasons : []
+    const result = await send({ force, awaited }).catch((error: unknown) => {
+      if (error instanceof GuardRefusal && fatalFindings(error, awaited).length === 0) return error
+      throw error
+    })
+    if (!(result instanceof GuardRefusal)) return result
+    const pending = result.findings.filter(({ reason }) => awaited.includes(reason))
+    if (pending.length > 0) {
+      const notice = `waiting up to ${wait.ms / 1000} s: ${messagesOf(pending).join('; ')}\n`
+      if (!isQuiet) context.stderr.write(notice)
+      isQuiet = true
+      await pause(PAUSE_MS)
+      continue
+    }
+    if (force || result.findings.length === 0) throw result
+    await confirmLosses(context, result.findings.map(describe))
+    force = true
+  }
+}
+
+/** Returns the findings that neither waiting nor the user's consent can clear. */
+function fatalFindings({ findings }: GuardRefusal, awaited: readonly string[]): Finding[] {
+  return findings.filter(
+    ({ severity, reason }) => severity !== 'confirm' && !awaited.includes(reason),
+  )
+}
+
+/**
+ * Repeats a change while other clients change the same rules. So two operators who drain different
+ * backends of a pool at the same time both succeed.
+ * @param change reads the rules and writes them; `attempt` counts from 1
+ */
+export async function retryOnConflict<Result>(
+  change: (attempt: number) => Promise<Result>,
+): Promise<Result> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await change(attempt)
+    } catch (error) {
+      const isConflict = error instanceof CommandError && error.code === 'CONFLICT'
+      if (!isConflict || attempt === CONFLICTS_MAX) throw error
+    }
+    await pause(randomInt(CONFLICT_PAUSE_MS_MAX))
+  }
 }
 
 /**
@@ -68,69 +134,21 @@ export async function submitChanges(
   choice: GuardSettings = {},
   local?: LocalPlan | null,
 ): Promise<AcceptedChange> {
-  const { checks } = context
   const { severities, forLocalPreview = [], describe = findingText } = choice
   const send = createSender(context, changes, forLocalPreview, local)
-  const guardWait = new GuardWait(context, choice.wait)
-  let confirm = true
-  for (;;) {
+  const attempt = async ({ force, awaited }: Attempt): Promise<AcceptedChange> => {
     // The leader is told to refuse the findings for which the command waits.
-    const awaitedReasons = guardWait.reasons
     const request = {
-      severities: {
-        ...severities,
-        ...severitiesOf(awaitedReasons, 'refuse'),
-      },
-      confirm,
+      severities: { ...severities, ...severitiesOf(awaited, 'refuse') },
+      confirm: !force,
     }
-    const { counts, planned, findings = [] } = await send(request)
-    if (counts !== undefined) {
-      checks.warn(findings.map(describe))
-      return { counts, planned, findings }
-    }
-
-    // The change was refused. Fail, unless waiting or the user's consent can clear every finding.
-    const refusing = findings.filter(({ refuses }) => refuses)
-    const notAwaited = refusing.filter(({ reason }) => !awaitedReasons.includes(reason))
-    const fatal = notAwaited.filter(({ severity }) => severity !== 'confirm')
-    if (fatal.length > 0) throw guardRefusalError(fatal, choice)
-    if (notAwaited.length < refusing.length) {
-      await guardWait.pause(refusing)
-      continue
-    }
-    await confirmLosses(context, refusing.map(describe))
-    confirm = false
+    return send(request).catch((error: unknown) => {
+      throw error instanceof GuardRefusal ? withRemedy(error, awaited, choice) : error
+    })
   }
-}
-
-/** Tracks how long a command still waits for findings to go away. */
-class GuardWait {
-  /**
-   * The command waits while there are findings with these reason codes. The list is empty once the
-   * time is up.
-   */
-  reasons: readonly string[]
-  readonly #context: Context
-  readonly #ms: number
-  readonly #end: number
-  #hasWaited = false
-
-  constructor(context: Context, wait: GuardSettings['wait']) {
-    this.#context = context
-    this.#ms = context.preview ? 0 : (wait?.ms ?? 0)
-    this.#end = performance.now() + this.#ms
-    this.reasons = wait && this.#ms > 0 ? wait.reasons : []
-  }
-
-  /** Pauses before the next attempt. The first call tells the user what the command waits for. */
-  async pause(findings: readonly Finding[]): Promise<void> {
-    const { json, stderr } = this.#context
-    if (!this.#hasWaited && !json)
-      stderr.write(`waiting up to ${this.#ms / 1000} s: ${messagesOf(findings).join('; ')}\n`)
-    this.#hasWaited = true
-    await pause(PAUSE_MS)
-    if (performance.now() >= this.#end) this.reasons = []
-  }
+  const accepted = await submit(context, attempt, choice)
+  context.checks.warn(accepted.findings?.map(describe))
+  return accepted
 }
 
 /**
@@ -142,7 +160,14 @@ function createSender(
   changes: readonly RuleChange[],
   guards: readonly Guard[],
   existingPlan: LocalPlan | null | undefined,
-): (request: GuardRequest) => Promise<SendResult> {
+): (request: GuardRequest) => Promise<AcceptedChange> {
+  const previewLocally = async ({ plan, counts }: LocalPlan, request: GuardRequest) => {
+    await context.checks.warnOrRefuse(plan.warnings)
+    const findings = await runGuardsLocally(context, plan, [...REACH_GUARDS, ...guards], request)
+    if (findings.some(({ refuses }) => refuses))
+      throw new GuardRefusal('nothing was changed', findings)
+    return { counts, findings, planned: plan.describe(changes) }
+  }
   let local = existingPlan
   let asksLeader = true
   return async request => {
@@ -158,34 +183,27 @@ function createSender(
       asksLeader = false
     }
     if (local === undefined) local = await planLocally(context, changes)
-    return previewLocally(context, changes, { request, guards, local })
+    // Without a plan, the leader will name the mistake.
+    return local === null ? sendChanges(context, changes) : previewLocally(local, request)
   }
 }
 
-/** Builds the error for a refused change, with the option that would override the refusal. */
-function guardRefusalError(
-  findings: readonly Finding[],
+/** Rewords a refusal of rules, so that it names the option that would override it. */
+function withRemedy(
+  refusal: GuardRefusal,
+  awaited: readonly string[],
   { severities = {}, wait, describe = findingText }: GuardSettings,
-): CommandError {
-  // A finding of the severity `refuse` always refuses. Any other finding has refused the change
-  // only because strict mode is on.
-  const unconditional = findings.filter(({ severity }) => severity === 'refuse')
-  const [first] = unconditional.length > 0 ? unconditional : findings
-  const reason = first?.reason ?? ''
-  const override = reason in severities ? first?.override : undefined
-  const answer = { status: 409, code: GUARD_REFUSED }
-
-  if (unconditional.length === 0)
-    return new CommandError(
-      EXIT.failed,
-      strictRefusal(findings.map(describe), override ?? '--no-strict'),
-      answer,
-    )
-
-  const causes = messagesOf(unconditional.filter(finding => finding.reason === reason)).join('\n')
-  const verb = wait?.reasons.includes(reason)
-    ? 'Fix these backends, wait longer with --wait, or add'
-    : 'Add'
+): GuardRefusal {
+  const fatal = fatalFindings(refusal, awaited)
+  const first = fatal.find(({ severity }) => severity === 'refuse') ?? fatal[0]
+  if (first === undefined) return refusal
+  const { reason } = first
+  const override = reason in severities ? first.override : undefined
+  // Any other finding has refused the change only because strict mode is on.
+  if (first.severity !== 'refuse')
+    return new GuardRefusal(strictRefusal(fatal.map(describe), override ?? '--no-strict'), fatal)
+  const causes = fatal.filter(other => other.severity === 'refuse' && other.reason === reason)
+  const verb = wait?.reasons.includes(reason) ? AFTER_WAIT_REMEDY : 'Add'
   const remedy = override === undefined ? '' : `. ${verb} ${override}`
-  return new CommandError(EXIT.failed, `nothing was changed: ${causes}${remedy}`, answer)
+  return new GuardRefusal(`nothing was changed: ${messagesOf(causes).join('\n')}${remedy}`, fatal)
 }

@@ -97,8 +97,7 @@ export class GuardRun {
     const earlier = this.#slowChecks.get(guard)
     if (earlier && earlier.fingerprint === fingerprintOf(changes)) return earlier.found
 
-    const deadline = new AbortController()
-    const context = this.#contextOf(guard, plan, deadline.signal)
+    const context = this.#contextOf(guard, plan)
     const { returned } = await finishInTurns(startGuard(guard, changes, context))
     if (Array.isArray(returned)) return returned
 
@@ -111,10 +110,7 @@ export class GuardRun {
     }
 
     const result = new Promise<Observation[]>((resolve, reject) => {
-      const cancel = this.#options.clock.after(SLOW_GUARD_MS, () => {
-        deadline.abort()
-        resolve([timedOut])
-      })
+      const cancel = this.#options.clock.after(SLOW_GUARD_MS, () => resolve([timedOut]))
       returned.then(resolve, reject).finally(cancel)
     })
     // `settled` passes a guard's error on, but it may be called later than the rejection. This
@@ -124,7 +120,7 @@ export class GuardRun {
     return null
   }
 
-  #contextOf(guard: Guard, plan: ChangePlan, signal: AbortSignal): GuardContext {
+  #contextOf(guard: Guard, plan: ChangePlan): GuardContext {
     return {
       before: (kind, id) => plan.before(kind.name, id) as never,
       after: (kind, id) => plan.after(kind.name, id) as never,
@@ -133,7 +129,6 @@ export class GuardRun {
       isRestoring: plan.isRestoring,
       wants: reason => this.#isWanted(guard, reason),
       gateways: this.#options.gateways,
-      signal,
     }
   }
 
@@ -187,12 +182,10 @@ function cappedFindings(
   severity: Severity,
   refuses: boolean,
 ): Finding[] {
-  const findings = observations
-    .slice(0, FINDINGS_MAX)
-    .map(({ ifRefused, isAccepted, isLoss, ...observation }) => {
-      const message = (refuses && ifRefused) || observation.message
-      return { ...observation, message, severity, refuses }
-    })
+  const findings = observations.slice(0, FINDINGS_MAX).map(observation => {
+    const { ifRefused, isAccepted, isLoss, ...finding } = observation
+    return { ...finding, message: (refuses && ifRefused) || finding.message, severity, refuses }
+  })
   const { reason } = observations[FINDINGS_MAX] ?? {}
   if (reason === undefined) return findings
   const message = `and ${observations.length - FINDINGS_MAX} more`

@@ -44,8 +44,6 @@ export interface GuardContext {
   wants(reason: string): boolean
   /** The names of all members and edges. */
   gateways(): readonly string[]
-  /** This signal aborts when a slow guard, one that does I/O, runs out of time. */
-  readonly signal: AbortSignal
 }
 
 /**

@@ -7,7 +7,12 @@
  */
 
 import { finish } from '../../../lib/pure/work.ts'
-import type { CommonFields, RuleChange, RuleFault } from '../../model/rules/api-types.ts'
+import type {
+  CommonFields,
+  ListedRule,
+  RuleChange,
+  RuleFault,
+} from '../../model/rules/api-types.ts'
 import { introduce, type Reviewer, type RuleKind } from '../../model/rules/kind.ts'
 import type { StoredRule } from '../active/rule-set.ts'
 import { ChangePlan, type StoredRules } from './change-plan.ts'
@@ -136,4 +141,31 @@ function reviewerFaults(
     if (!changes.delete(id)) break
   }
   return faults
+}
+
+export type StoredEntry = Pick<ListedRule, 'id' | 'rule' | 'index'>
+
+/** Returns the stored rules of a kind, by id. */
+export type RulesByKind = (kind: string) => ReadonlyMap<string, StoredEntry>
+
+/** Turns a list of rules into a `RulesByKind` view. */
+export function indexRulesByKind(
+  rules: readonly (StoredEntry & { readonly kind: string })[],
+): RulesByKind {
+  const byKind = new Map<string, Map<string, StoredEntry>>()
+  for (const entry of rules)
+    byKind.set(entry.kind, (byKind.get(entry.kind) ?? new Map()).set(entry.id, entry))
+  return kind => byKind.get(kind) ?? new Map()
+}
+
+/** Returns a view of the rules as they will be after these changes. */
+export function withChangesApplied(before: RulesByKind, rules: readonly RuleChange[]): RulesByKind {
+  const byKind = new Map<string, Map<string, StoredEntry>>()
+  for (const { kind, id, rule } of rules) {
+    const all = byKind.get(kind) ?? new Map(before(kind))
+    byKind.set(kind, all)
+    if (rule === null) all.delete(id)
+    else all.set(id, { id, rule, index: 0 })
+  }
+  return kind => byKind.get(kind) ?? before(kind)
 }

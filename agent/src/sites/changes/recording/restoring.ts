@@ -102,34 +102,29 @@ export class RuleRestorer {
    * index, so the write fails if another client changes the rule first.
    * @param secrets the node from which replaced secrets are read, or null if the caller may not
    * restore them
-   * @returns the plan, or a string that says why restoring is not possible
+   * @throws CannotRevert
    */
   async plan(
-    objects: readonly RecordedObject[],
+    recordedObjects: readonly RecordedObject[],
     secrets: RecordReader | null,
-  ): Promise<Restoration | string> {
+  ): Promise<Restoration> {
     // A rule's secrets may have been replaced since the recorded change. Fetch the earlier secrets
     // of each such rule.
     const formerSecrets = new Map<string, readonly string[]>()
-    for (const object of objects) {
+    for (const object of recordedObjects) {
       const digest = this.#unexpiredSide(object, 'before') && object.digests?.before
       if (!digest || digest === this.#currentState(object)?.digest) continue
       const problem = `${object.kind} ${object.id} had other passwords or secret headers`
       if (secrets === null)
-        return `${problem}, and only an admin may restore another user's secrets`
+        throw new CannotRevert(`${problem}, and only an admin may restore another user's secrets`)
       const found = await FORMER_SECRETS.get(secrets, digest)
       if (found === null)
-        return `${problem}, which are kept for ${FORMER_SECRETS_DAYS} days only; "raft-nginx diff" shows the rest`
+        throw new CannotRevert(
+          `${problem}, which are kept for ${FORMER_SECRETS_DAYS} days only; "raft-nginx diff" shows the rest`,
+        )
       formerSecrets.set(digest, found.json())
     }
 
-    return this.#plan(objects, formerSecrets)
-  }
-
-  async #plan(
-    recordedObjects: readonly RecordedObject[],
-    formerSecrets: ReadonlyMap<string, readonly string[]>,
-  ): Promise<Restoration> {
     const changes: RuleChange[] = []
     const objects: RecordedObject[] = []
     await forEachInTurns(recordedObjects, recordedObject => {
@@ -220,13 +215,13 @@ export interface UndoHandler {
    * Plans to bring each object from `after` back to `before`. The method must write nothing,
    * because it also runs for a preview. In a rollback, `before` may equal `after`.
    * @param backToMs in a rollback, the Unix time of the change to which it returns, if that is known
-   * @returns the plan, or a string that says why the undo is not possible now
+   * @throws CannotRevert
    */
   planUndo(
     objects: readonly ChangedObject[],
     client: HistoryClient,
     backToMs?: number,
-  ): Promise<UndoPlan | string>
+  ): Promise<UndoPlan>
   /**
    * Completes the objects for `raft-nginx diff` with details that the history does not store. It
    * adds only details that the client may see.
@@ -293,4 +288,11 @@ const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
   'strict-mode': () => sameAdvice('"raft-nginx strict set" switches it'),
   webhook: () => sameAdvice('the history does not have its URL. Use "raft-nginx webhook"'),
   keys: id => sameAdvice(`"raft-nginx kv rollback ${id} --to …" rolls keys back`),
+}
+
+/**
+ * An undo or rollback is not possible, and nothing was changed. The message is for the operator.
+ */
+export class CannotRevert extends Error {
+  override readonly name = 'CannotRevert'
 }

@@ -37,8 +37,9 @@ import {
   type RunInWriteQueue,
   type StagingHooks,
 } from '../rule-writer.ts'
+import { inBatches } from '../store/batches.ts'
 import { type Head, headOperations } from '../store/storage.ts'
-import { type RuleWrites, splitIntoParts, type WritingNode } from '../store/stored-import.ts'
+import { PART_RULES_MAX, type RuleWrites, type WritingNode } from '../store/stored-import.ts'
 import {
   type LoadedStagedChange,
   type RolloutStart,
@@ -250,7 +251,7 @@ export class StagedWriter implements StagingHooks {
   ): Promise<RuleWriteResult> {
     let parts = 0
     let lastPart: RuleWrites = []
-    for (const rules of splitIntoParts(plan.writes)) {
+    for (const rules of inBatches(plan.writes, PART_RULES_MAX)) {
       if (parts > 0) await commit(node, [STAGED_PARTS.set(`${parts - 1}`, { id, rules: lastPart })])
       lastPart = rules
       parts++

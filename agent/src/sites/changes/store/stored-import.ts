@@ -50,8 +50,7 @@ export const IMPORT = new Records<ImportRecord>('rules-import')
 export const PARTS = new Records<Part>('rules-parts/')
 
 /** Parts are small, because an agent does nothing else while it applies one log entry. */
-const PART_RULES_MAX = 250
-const PART_BYTES_MAX = 512 * 1024
+export const PART_RULES_MAX = 250
 
 /**
  * Reads a part, or returns null if it is gone. The operation `checkUnchanged` fails a transaction
@@ -76,21 +75,6 @@ export async function readPackedImport(node: RecordReader): Promise<Stored<Impor
   const record = await IMPORT.get(node)
   const { parts = 0, counts } = record?.json() ?? {}
   return parts > 0 && counts !== undefined ? record : null
-}
-
-/** Splits the writes into parts of limited count and size. */
-export function* splitIntoParts(writes: Iterable<RuleWrites[number]>): Generator<RuleWrites> {
-  let part: RuleWrites[number][] = []
-  let bytes = 0
-  for (const write of writes) {
-    bytes += JSON.stringify(write).length
-    part.push(write)
-    if (part.length < PART_RULES_MAX && bytes < PART_BYTES_MAX) continue
-    yield part
-    part = []
-    bytes = 0
-  }
-  if (part.length > 0) yield part
 }
 
 export type WritingNode = RecordNode & Pick<NodeApi<unknown, unknown>, 'status' | 'waitApplied'>

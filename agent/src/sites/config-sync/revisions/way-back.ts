@@ -8,11 +8,17 @@
  * history can undo changes of rules by itself. For any other kind of object, such as these files, it calls an
  * `UndoHandler`.
  */
+
 import { randomUUID } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { authorText } from '../../../types/change-words.ts'
 import type { ChangedObject } from '../../../types/changes.ts'
-import type { HistoryClient, UndoHandler, UndoPlan } from '../../changes/recording/restoring.ts'
+import {
+  CannotRevert,
+  type HistoryClient,
+  type UndoHandler,
+  type UndoPlan,
+} from '../../changes/recording/restoring.ts'
 import { excludedAmong } from './exclusions.ts'
 import {
   changesBetween,
@@ -59,7 +65,7 @@ export class FilesInHistory implements UndoHandler {
     touched: readonly ChangedObject[],
     client: HistoryClient,
     backToMs?: number,
-  ): Promise<UndoPlan | string> {
+  ): Promise<UndoPlan> {
     const store = this.#store
     const state = await store.state()
     const isExcluded = excludedAmong(state.files.keys())
@@ -67,7 +73,8 @@ export class FilesInHistory implements UndoHandler {
     const objects = changedObjects.filter(({ id }) => !isExcluded(id))
     const left = objects.length < changedObjects.length ? [STAYS_EXCLUDED] : []
     const denied = objects.find(({ id }) => !client.may('write', this.#prefix + id))
-    if (denied) return `Permission denied: you may not write ${this.#prefix}${denied.id}`
+    if (denied)
+      throw new CannotRevert(`Permission denied: you may not write ${this.#prefix}${denied.id}`)
 
     // `newest` is the number of the newest revision. `canary` is a trial push, which only one
     // gateway runs; the undo withdraws it.
@@ -77,12 +84,12 @@ export class FilesInHistory implements UndoHandler {
     // overwritten. A manifest maps file names to hashes.
     const unrecorded = changesBetween(await store.manifest(newest), manifestOf(state.files))
     if (objects.length > 0 && unrecorded.length > 0)
-      return "nginx's files were written as keys a moment ago; try again"
+      throw new CannotRevert("nginx's files were written as keys a moment ago; try again")
 
     const contents = await store.contents(manifestAt('before', objects))
     const lost = objects.find(({ id, before }) => before !== null && !contents.has(id))
     // The other files may depend on the lost file, so none is restored.
-    if (lost) return `${NGINX_FILE} ${lost.id} cannot go back: ${NOT_KEPT}`
+    if (lost) throw new CannotRevert(`${NGINX_FILE} ${lost.id} cannot go back: ${NOT_KEPT}`)
 
     const restoring = new Map(objects.map(({ id }) => [id, contents.get(id) ?? null]))
     const files = withEdits(state.files, restoring)

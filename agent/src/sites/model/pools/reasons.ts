@@ -31,3 +31,10 @@ export const LOCAL_TARGET_LOST: readonly string[] = [
   REMAINING_LOCAL_BACKENDS_DOWN,
   DIRECTORY_LOST,
 ]
+
+/** `PUT /v1/sites/{name}` refuses a change for these reasons, unless the request has `force`. */
+export const SITE_BACKEND_REASONS = [
+  ...NEW_BACKENDS_DOWN,
+  REMAINING_BACKENDS_DOWN,
+  SITE_BACKENDS_DOWN,
+]

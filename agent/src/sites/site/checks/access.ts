@@ -194,7 +194,7 @@ export const ROOT_CHECK: SiteCheck = {
   },
 }
 
-function remarksOn(pem: string | undefined, field: string, holders: string): Remark[] {
+function* remarksOn(pem: string | undefined, field: string, holders: string): Generator<Remark> {
   // The renderer reports damaged certificates.
   const certificates = (pem?.match(PEM_BLOCK) ?? []).flatMap(
     block => parsedOrNull(() => new X509Certificate(block.replace(/^[ \t]+/gm, ''))) ?? [],
@@ -205,20 +205,20 @@ function remarksOn(pem: string | undefined, field: string, holders: string): Rem
   const orphan = certificates.find(
     ({ subject, issuer }) => !subjects.has(issuer) && roots.every(root => root.subject !== subject),
   )
-  if (orphan)
-    return [
-      {
-        field,
-        message: `${nameOf(orphan.subject)} is not self-signed, and its issuer ${nameOf(orphan.issuer)} is missing, so nginx refuses its ${holders}`,
-        remedy: 'add the certificates of the issuers to the file, up to the root',
-      },
-    ]
+  if (orphan) {
+    yield {
+      field,
+      message: `${nameOf(orphan.subject)} is not self-signed, and its issuer ${nameOf(orphan.issuer)} is missing, so nginx refuses its ${holders}`,
+      remedy: 'add the certificates of the issuers to the file, up to the root',
+    }
+    return
+  }
 
   const [root] = roots
   if (root === undefined || roots.some(({ validTo }) => Date.parse(validTo) > clusterClock.ms()))
-    return []
+    return
   const message = `the root ${nameOf(root.subject)} has expired, so nginx refuses all ${holders}`
-  return [{ field, message, remedy: 'give the current root' }]
+  yield { field, message, remedy: 'give the current root' }
 }
 
 /** Node gives no name for a certificate with an empty subject. */

@@ -20,6 +20,7 @@ import { probeIfChanged } from '../first-probes.ts'
 import type { Sites } from '../sites.ts'
 import {
   type CheckedSite,
+  dialableBackends,
   isRetargeted,
   type Remark,
   resultOrTimeout,
@@ -45,10 +46,10 @@ export function deadBackendsCheck(sites: Pick<Sites, 'prober' | 'serversOf'>): S
     site: CheckedSite,
     name: string,
     context: GuardContext,
-  ): Promise<Remark[]> => {
+  ): Promise<Remark | null> => {
     // `context.before` and `context.after` return a rule as it is before and after the change.
     const pool = context.after(POOL, name)
-    if (pool === undefined) return []
+    if (pool === undefined) return null
     const requests = requestsByContext.get(context) ?? new SiteRequests(context.rules)
     requestsByContext.set(context, requests)
 
@@ -61,19 +62,15 @@ export function deadBackendsCheck(sites: Pick<Sites, 'prober' | 'serversOf'>): S
     const partial = probes.filter(({ isPartial }) => isPartial)
     const isHealthy = (server: (typeof up)[number]): boolean =>
       server.healthy !== false && partial.every(({ address }) => address !== server.name)
-    if (up.some(isHealthy)) return []
+    if (up.some(isHealthy)) return null
 
-    const partialFailures = partial
-      .map(({ address, detail }) => `${address} (${detail})`)
-      .join(', ')
-    const partialNote = partialFailures && ` on every gateway: ${partialFailures}`
-    return [
-      {
-        field: fieldOfPool(site, name),
-        message: `no backend of the pool ${name} is healthy${partialNote}, so visitors may get errors until a backend recovers`,
-        remedy: 'start the backends, or correct their addresses or their health check',
-      },
-    ]
+    const failures = partial.map(({ address, detail }) => `${address} (${detail})`).join(', ')
+    const partialNote = failures && ` on every gateway: ${failures}`
+    return {
+      field: fieldOfPool(site, name),
+      message: `no backend of the pool ${name} is healthy${partialNote}, so visitors may get errors until a backend recovers`,
+      remedy: 'start the backends, or correct their addresses or their health check',
+    }
   }
   return {
     reason: 'NO_HEALTHY_BACKEND',
@@ -81,11 +78,9 @@ export function deadBackendsCheck(sites: Pick<Sites, 'prober' | 'serversOf'>): S
     isLoss: leavesWorkingTarget,
     // `after` is the changed site, or null for a removal. It has two formats: `spec` as the user
     // has written it, and `stored`, in which pools replace the lists of backends.
-    check({ after }, context) {
-      const pools = poolsOf(after?.stored ?? {})
-      if (after === null || after.spec.off || pools.length === 0) return []
-      const remarks = pools.map(pool => checkPool(after, pool, context))
-      return Promise.all(remarks).then(all => all.flat())
+    *check({ after }, context) {
+      if (after === null || after.spec.off) return
+      for (const pool of poolsOf(after.stored)) yield checkPool(after, pool, context)
     },
   }
 }
@@ -128,23 +123,19 @@ export const TRUST_CHECK: SlowSiteCheck = {
   reason: 'BACKEND_NOT_TRUSTED',
   severity: 'inform',
   isLoss: isRetargeted,
-  check({ name: site, after }, context) {
-    // `after.stored` is the changed site. A location is the site itself or one of its paths, and
-    // `prefix` begins the names of its fields, as in `paths.0.`.
-    const probes = locationsOf(after?.stored ?? {}).flatMap(([prefix, location]) => {
+  *check({ name: site, after }, context) {
+    for (const [prefix, location] of locationsOf(after?.stored ?? {})) {
       const { name = site, verify = true } = location.serverTls ?? {}
       const pool = context.after(POOL, location.pool ?? '')
-      if (!location.protocol?.endsWith('s') || !verify || isWildcard(name) || isIP(name)) return []
-      if (pool?.site !== site) return []
-      return backendsToProbe(pool).map(async (server): Promise<Remark[]> => {
-        const fault = await probeTlsFault(server, name, loadTrustedRoots(location, context))
-        if (fault === null) return []
-        const message = `visitors of ${site}${location.path ?? ''} would get a 502, because ${server} ${fault.message}`
-        return [{ ...fault, field: `${prefix}to`, message }]
-      })
-    })
-    if (probes.length === 0) return []
-    return Promise.all(probes.map(probe => probe.catch(() => []))).then(all => all.flat())
+      if (!location.protocol?.endsWith('s') || !verify || isWildcard(name) || isIP(name)) continue
+      if (pool?.site !== site) continue
+      const probe = async (backend: string): Promise<Remark | null> => {
+        const fault = await probeTlsFault(backend, name, loadTrustedRoots(location, context))
+        const message = `visitors of ${site}${location.path ?? ''} would get a 502, because ${backend} ${fault?.message}`
+        return fault && { ...fault, field: `${prefix}to`, message }
+      }
+      yield* backendsToProbe(pool).map(backend => probe(backend).catch(() => null))
+    }
   },
 }
 
@@ -161,19 +152,15 @@ export async function poolsWithoutTls(
   poolOf: (name: string) => Pool | null,
 ): Promise<string[]> {
   const withTls = (site: Site): string[] =>
-    locationsOf(site).flatMap(
-      ([, location]) => (location.protocol?.endsWith('s') && location.pool) || [],
-    )
+    locationsOf(site).flatMap(([, { protocol, pool }]) => (protocol?.endsWith('s') && pool) || [])
   const old = withTls(before)
 
   const found = [...new Set(withTls(after))].map(async id => {
     const pool = poolOf(id)
     if (old.includes(id) || pool?.site !== name || (pool.group ?? after.group)) return []
-    const handshakeFault = (server: string) =>
-      probeTlsFault(server, name, createSecureContext({ ca: [] }))
-    const faults = await Promise.all(
-      backendsToProbe(pool).map(server => handshakeFault(server).catch(() => null)),
-    )
+    const handshakeFault = (backend: string) =>
+      probeTlsFault(backend, name, createSecureContext({ ca: [] })).catch(() => null)
+    const faults = await Promise.all(backendsToProbe(pool).map(handshakeFault))
     return faults.length > 0 && faults.every(fault => fault === SPEAKS_NO_TLS) ? [id] : []
   })
   return (await Promise.all(found)).flat()
@@ -181,9 +168,7 @@ export async function poolsWithoutTls(
 
 /** Returns the first few backends that are up, without unix sockets and SRV names. */
 function backendsToProbe(pool: Pool): string[] {
-  return upAddresses(pool)
-    .filter(address => !/^(?:unix|srv):\D/.test(address))
-    .slice(0, PROBED_BACKENDS_MAX)
+  return dialableBackends(pool).slice(0, PROBED_BACKENDS_MAX)
 }
 
 /**
@@ -246,8 +231,7 @@ export const GRPC_CHECK: SlowSiteCheck = {
   reason: 'BACKEND_ONLY_HTTP2',
   severity: 'inform',
   isLoss: isRetargeted,
-  check({ name, after }, context) {
-    const probes: Promise<Remark[]>[] = []
+  *check({ name, after }, context) {
     for (const [prefix, location] of locationsOf(after?.stored ?? {})) {
       const pool = context.after(POOL, location.pool ?? '')
       if (pool?.site !== name || (location.protocol ?? 'http') !== 'http') continue
@@ -255,9 +239,7 @@ export const GRPC_CHECK: SlowSiteCheck = {
       // The first new backend is probed, except for unix sockets and SRV names. `upAddresses` returns the
       // addresses of the backends that are not drained or disabled.
       const oldBackends = upAddresses(context.before(POOL, location.pool ?? ''))
-      const backend = upAddresses(pool).find(
-        address => !oldBackends.includes(address) && !/^(?:unix|srv):\D/.test(address),
-      )
+      const backend = dialableBackends(pool).find(address => !oldBackends.includes(address))
       if (backend === undefined) continue
 
       const remark = {
@@ -265,14 +247,10 @@ export const GRPC_CHECK: SlowSiteCheck = {
         message: `visitors of ${name}${location.path ?? ''} get errors, because ${backend} speaks only HTTP/2`,
         remedy: `if it is a gRPC server, write grpc://${backend}`,
       }
-      probes.push(
-        greetsWithHttp2(backend).then(
-          greets => (greets ? [remark] : []),
-          () => [],
-        ),
-      )
+      yield greetsWithHttp2(backend)
+        .catch(() => false)
+        .then(greets => (greets ? remark : null))
     }
-    return probes.length === 0 ? [] : Promise.all(probes).then(all => all.flat())
   },
 }
 

@@ -37,10 +37,10 @@ const DIRECTORY_UNUSABLE = 'DIRECTORY_UNUSABLE'
 const NEW_DIRECTORIES_MAX = DIRECTORIES_MAX / 2
 
 /** Any state of a directory in which it cannot serve files. */
-type Fault = Exclude<DirectoryState, 'filled'>
+type UnusableState = Exclude<DirectoryState, 'filled'>
 
 /** For each fault of a directory: the words for the message, and the advice. */
-const FAULTS: Readonly<Record<Fault, readonly [what: string, remedy: string]>> = {
+const FAULTS: Readonly<Record<UnusableState, readonly [what: string, remedy: string]>> = {
   missing: ['does not exist', 'copy it to every gateway, or correct its path'],
   empty: ['is empty', 'copy the files to every gateway, or correct its path'],
   unreadable: ["is closed to nginx's user", 'let that user enter it and the directories above it'],
@@ -119,7 +119,7 @@ function directoryObservations(directory: NewDirectory, states: DirectoryStates)
       ? replaced !== undefined && hasTarget(replaced)
       : stateOn(node, replaced.directory) === 'filled'
 
-  return (Object.keys(FAULTS) as Fault[]).flatMap(fault => {
+  return (Object.keys(FAULTS) as UnusableState[]).flatMap(fault => {
     const failing = nodes.filter(node => stateOn(node) === fault)
     const losesFiles = failing.some(workedBefore)
     // The user may be about to fill a new directory that is empty on all gateways.

@@ -175,19 +175,19 @@ export const INDEX_CHECK: SlowSiteCheck = {
   severity: 'inform',
   isLoss: isRetargeted,
   check({ after }) {
-    if (after === null) return []
-    const fields = new Map<string, string>()
     // An application may serve only its assets from the directory, and leave the index to backends.
-    const withBackends = after.locations.flatMap(({ directory, pool }) => (pool && directory) || [])
-    for (const location of staticDirectoriesOf(after)) {
-      const { directory = '', serveScripts, fallback, owner, suffixes, exact } = location
-      if (serveScripts || fallback || suffixes || exact || withBackends.includes(directory))
-        continue
-      fields.set(directory, fullFieldName(after, owner, 'directory'))
-    }
-    if (fields.size === 0) return []
-    const remarks = [...fields].map(([directory, field]) => checkIndex(directory, field))
-    return Promise.all(remarks).then(all => all.flat())
+    const withBackends = after?.locations.flatMap(
+      ({ directory, pool }) => (pool && directory) || [],
+    )
+    const needsIndex = ({
+      directory = '',
+      serveScripts,
+      fallback,
+      suffixes,
+      exact,
+    }: ResolvedLocation) =>
+      !(serveScripts || fallback || suffixes || exact || withBackends?.includes(directory))
+    return checkDirectories(after, needsIndex, checkIndex)
   },
 }
 
@@ -224,17 +224,7 @@ export const LINK_CHECK: SlowSiteCheck = {
   reason: 'LINK_NOT_FOLLOWED',
   severity: 'inform',
   isLoss: isRetargeted,
-  check({ after }) {
-    if (after === null) return []
-    const fields = new Map<string, string>()
-    // `after` is the changed site. `fields` maps each directory to the field that sets it, such as
-    // `paths.0.directory`. `owner` is the entry of `paths` with that field, and not a file's owner.
-    for (const { directory, followLinks, owner } of after.locations)
-      if (directory && !followLinks) fields.set(directory, fullFieldName(after, owner, 'directory'))
-    if (fields.size === 0) return []
-    const remarks = [...fields].map(([directory, field]) => checkLinks(directory, field))
-    return Promise.all(remarks).then(all => all.flat())
-  },
+  check: ({ after }) => checkDirectories(after, ({ followLinks }) => !followLinks, checkLinks),
 }
 
 async function checkLinks(directory: string, field: string): Promise<Remark[]> {
@@ -256,4 +246,16 @@ async function foreignLinkIn(directory: string): Promise<string | null> {
     if (targetStats !== null && targetStats.uid !== linkStats.uid) return link
   }
   return null
+}
+
+/** Checks each directory of the wanted locations once. */
+function* checkDirectories(
+  site: CheckedSite | null,
+  isWanted: (location: ResolvedLocation) => boolean,
+  check: (directory: string, field: string) => Promise<Remark[]>,
+): Generator<Promise<Remark[]>> {
+  if (site === null) return
+  const owners = new Map(site.locations.filter(isWanted).map(each => [each.directory, each.owner]))
+  for (const [directory, owner] of owners)
+    if (directory) yield check(directory, fullFieldName(site, owner, 'directory'))
 }

@@ -63,8 +63,6 @@ const VALID_RESPONSE_VALUES = [
  */
 const BARE_KEYWORD = /(?<=\s)(?:self|none|unsafe-inline|unsafe-eval|strict-dynamic)(?=[\s;,]|$)/i
 
-type Problem = Omit<Remark, 'field'>
-
 const CACHE_CONTROL: SiteCheck = {
   reason: 'CACHE_CONTROL_INVALID',
   severity: 'warn',
@@ -151,7 +149,7 @@ const HEADER_VALUE: SiteCheck = {
   }),
 }
 
-function responseProblem(name: string, value: string): Problem | null {
+function responseProblem(name: string, value: string): Remark | null {
   // Other checks report these values: `CACHE_CONTROL` above, and effect.ts.
   if (name.toLowerCase() === 'cache-control' || value.includes('$')) return null
 

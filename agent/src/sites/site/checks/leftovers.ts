@@ -9,7 +9,6 @@ import {
   findingSubject,
   type Guard,
   type GuardContext,
-  type Observation,
   type RuleDiff,
 } from '../../changes/guards/guard.ts'
 import { isEnforced } from '../../model/health/closed.ts'
@@ -20,7 +19,7 @@ import type { Site } from '../../model/sites/site.ts'
 import { CANARY, POOL } from '../../pools/feature.ts'
 import { reasonToKeepPool } from '../changes.ts'
 import { SITE } from '../kind.ts'
-import type { SlowSiteCheck } from './site-check.ts'
+import type { Remark, SlowSiteCheck } from './site-check.ts'
 
 export const POOL_KEPT = 'POOL_KEPT'
 export const EDGES_LOSE_CERTIFICATE = 'EDGES_LOSE_CERTIFICATE'
@@ -29,14 +28,13 @@ export const EDGES_LOSE_CERTIFICATE = 'EDGES_LOSE_CERTIFICATE'
 export const KEPT_POOL_CHECK: SlowSiteCheck = {
   reason: POOL_KEPT,
   severity: 'inform',
-  check({ name, before, after }, context) {
+  *check({ name, before, after }, context) {
     const used = poolsOf(after?.stored ?? {})
-    // `keptBecause` is a text such as `the site x uses it`, or null if nothing needs the pool.
-    return poolsOf(before?.stored ?? {})
-      .filter(pool => !used.includes(pool) && context.after(POOL, pool)?.site === name)
-      .map(pool => ({ pool, keptBecause: reasonToKeepPool(pool, name, context.rules) }))
-      .filter(({ keptBecause }) => keptBecause !== null)
-      .map(({ pool, keptBecause }) => ({ message: `the pool ${pool} stays: ${keptBecause}` }))
+    for (const pool of poolsOf(before?.stored ?? {})) {
+      if (used.includes(pool) || context.after(POOL, pool)?.site !== name) continue
+      const reason = reasonToKeepPool(pool, name, context.rules)
+      if (reason !== null) yield { message: `the pool ${pool} stays: ${reason}` }
+    }
   },
 }
 
@@ -60,20 +58,19 @@ export const ENDED_CANARY_CHECK: SlowSiteCheck = {
  * `server` block that still needs the certificate.
  */
 export function keptCertificateCheck(certificates: SiteCertificates): SlowSiteCheck {
+  const lossOf = async (name: string): Promise<Remark | null> => {
+    const edges = await certificates.edgesDependingOn(name)
+    if (edges.length === 0) return null
+    const edge = edges.length === 1 ? edges[0] : 'EDGE'
+    return {
+      message: `HTTPS for ${name} stops on ${namesText(edges)}: no site uses the certificate any more, so only edges with a label get it`,
+      remedy: `for each edge that has your own server, run: raft-nginx gateway label ${edge} certificates=without-site`,
+    }
+  }
   return {
     reason: EDGES_LOSE_CERTIFICATE,
     severity: 'off',
-    async check({ name, after }) {
-      const edges = after === null ? await certificates.edgesDependingOn(name) : []
-      if (edges.length === 0) return []
-      const edge = edges.length === 1 ? edges[0] : 'EDGE'
-      return [
-        {
-          message: `HTTPS for ${name} stops on ${namesText(edges)}: no site uses the certificate any more, so only edges with a label get it`,
-          remedy: `for each edge that has your own server, run: raft-nginx gateway label ${edge} certificates=without-site`,
-        },
-      ]
-    },
+    check: ({ name, after }) => (after === null ? [lossOf(name)] : []),
   }
 }
 
@@ -89,13 +86,10 @@ export const STILL_CLOSED_GUARD: Guard = {
   reasons: { [REASON]: 'inform' },
   concerns: endsMaintenance,
   check: (changes, context) =>
-    changes.flatMap(change =>
-      remainingCauses(change, context).map(cause => ({
-        ...cause,
-        reason: REASON,
-        subjects: [findingSubject(change)],
-      })),
-    ),
+    changes.flatMap(change => {
+      const finding = { reason: REASON, subjects: [findingSubject(change)] }
+      return remainingCauses(change, context).map(cause => ({ ...cause, ...finding }))
+    }),
 }
 
 function endsMaintenance({ kind, before, after }: RuleDiff): boolean {
@@ -105,10 +99,7 @@ function endsMaintenance({ kind, before, after }: RuleDiff): boolean {
   return Boolean((before as Site).maintenance?.on) && !(after as Site).maintenance?.on
 }
 
-function remainingCauses(
-  { kind, id, after }: RuleDiff,
-  context: GuardContext,
-): Pick<Observation, 'message' | 'remedy'>[] {
+function remainingCauses({ kind, id, after }: RuleDiff, context: GuardContext): Remark[] {
   const hosts = kind === SITE.name ? namesOf(id, after as Site) : [id]
   const rules = [...context.rules.all(MAINTENANCE)]
     .filter(

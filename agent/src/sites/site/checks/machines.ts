@@ -16,6 +16,7 @@ import {
   type Remark,
   type SiteCheck,
   type SlowSiteCheck,
+  versionsAt,
 } from './site-check.ts'
 
 type States = ReadonlyMap<string, ServingState> | null
@@ -50,14 +51,14 @@ export function machineCheck(readStates: () => Promise<States>): SlowSiteCheck {
         })),
       )
       const remarksFor = (states: States): Remark[] =>
-        uses.flatMap(({ name: module, handler, field }) => {
-          const name = handler.startsWith(`${module}/`) && states?.has(handler) ? handler : module
+        uses.flatMap(({ name: machine, handler, field }) => {
+          const name = handler.startsWith(`${machine}/`) && states?.has(handler) ? handler : machine
           const state = states?.get(name) ?? 'missing'
           if (states === null || state === 'running' || state === 'starting') return []
           const [what, remedy] = MACHINE_FAULTS[state]
           return { field, message: `the state machine ${name} ${what}`, remedy }
         })
-      return uses.length === 0 ? [] : readStates().then(remarksFor, () => [])
+      return uses.length === 0 ? [] : [readStates().then(remarksFor, () => [])]
     },
   }
 }
@@ -65,9 +66,6 @@ export function machineCheck(readStates: () => Promise<States>): SlowSiteCheck {
 /** Returns the URLs at which the members' gateways serve the store. */
 export type StoreUrls = () => readonly string[]
 type PoolNamed = (name: string) => Pool | undefined
-
-/** A user who names a path has asked for no more than that path. */
-const WHOLE_STORE = 'all keys and all commands of all state machines'
 
 /**
  * Reports a site that sends its visitors to the store's own port, where they are clients of the
@@ -77,7 +75,10 @@ export function storePortCheck(urls: StoreUrls): SiteCheck {
   return {
     reason: 'STORE_EXPOSED',
     severity: 'inform',
-    isLoss: (_, { message }) => message.includes(WHOLE_STORE),
+    isLoss(change, { field }) {
+      const { current } = versionsAt(change, field)
+      return current !== undefined && !field?.endsWith('.url') && exposesWholeStore(current)
+    },
     check: ({ stored }, context) => usesOfStore(stored, name => context.after(POOL, name), urls),
   }
 }
@@ -109,7 +110,13 @@ export function usesOfStore(site: Site, poolNamed: PoolNamed, urls: StoreUrls): 
   return remarks
 }
 
-function exposedBy({ path, strip }: SpecLocation): string {
-  if (path === undefined || strip) return WHOLE_STORE
-  return path.startsWith('/fsm') ? `every command and query in ${path}` : `everything in ${path}`
+/** A user who names a path has asked for no more than that path. */
+function exposesWholeStore({ path, strip }: SpecLocation): boolean {
+  return path === undefined || strip === true
+}
+
+function exposedBy(location: SpecLocation): string {
+  const { path } = location
+  if (exposesWholeStore(location)) return 'all keys and all commands of all state machines'
+  return path?.startsWith('/fsm') ? `every command and query in ${path}` : `everything in ${path}`
 }

@@ -96,12 +96,9 @@ function fpmUsesByAddress(context: GuardContext): UsesByAddress {
   for (const [site, rule] of context.rules.all(SITE)) {
     const { group } = rule
     for (const [, location] of locationsOf(rule)) {
+      const settings = INI_PARAMS.map(name => location.params?.[name])
       for (const address of addressesOf(location, context)) {
-        const key = JSON.stringify([
-          address,
-          group,
-          INI_PARAMS.map(name => location.params?.[name]),
-        ])
+        const key = JSON.stringify([address, group, settings])
         const sites = listed.get(key) ?? new Set()
         if (sites.size === 2 || sites.has(site)) continue
         listed.set(key, sites.add(site))
@@ -135,7 +132,7 @@ const PARAM_VALUE: SiteCheck = {
   }),
 }
 
-function paramProblem(name: string, value: string): Omit<Remark, 'field'> | null {
+function paramProblem(name: string, value: string): Remark | null {
   if (REQUIRED_PARAMS.includes(name) && value === '')
     return { message: `php-fpm runs no script without ${name}`, remedy: 'remove this entry' }
   if (INI_SETTING.test(name))
@@ -174,36 +171,32 @@ export function phpRootCheck(prober: Prober): SlowSiteCheck {
     site: CheckedSite,
     location: ResolvedLocation,
     context: GuardContext,
-  ): Promise<Remark[]> => {
+  ): Promise<Remark | null> => {
     const pool = context.after(POOL, location.pool ?? '')
     const check = startPageCheckOf({ id: site.name, site: site.stored, location })
     const php = check?.request?.cgi?.php
-    if (!check || !php) return []
+    if (!check || !php) return null
     const backends = upAddresses(pool).slice(0, PROBED_BACKENDS_MAX)
     const probes = await prober.probe(backends, check, pool?.group ?? site.stored.group)
     const failed = probes.find(({ detail }) => detail.endsWith(SCRIPT_UNKNOWN))
-    if (failed === undefined) return []
-    return [
-      {
-        field: fullFieldName(site, location.owner, location.phpRoot ? 'phpRoot' : 'directory'),
-        message: `php-fpm at ${failed.address} does not find ${php.root}${php.script}, so visitors get 404`,
-        remedy:
-          'if php-fpm runs in a container or on another host, give the directory as it is there with --php-root; otherwise copy the script, and let its user read it',
-      },
-    ]
+    if (failed === undefined) return null
+    return {
+      field: fullFieldName(site, location.owner, location.phpRoot ? 'phpRoot' : 'directory'),
+      message: `php-fpm at ${failed.address} does not find ${php.root}${php.script}, so visitors get 404`,
+      remedy:
+        'if php-fpm runs in a container or on another host, give the directory as it is there with --php-root; otherwise copy the script, and let its user read it',
+    }
   }
   return {
     reason: 'PHP_SCRIPT_UNKNOWN',
     severity: 'inform',
     isLoss: isRetargeted,
-    check({ before, after }, context) {
-      if (after === null || after.spec.off) return []
+    *check({ before, after }, context) {
+      if (after === null || after.spec.off) return
       // The request runs the application, so it is sent only if its result may have changed.
       const known = applicationsOf(before, context.before)
-      const remarks = [...applicationsOf(after, context.after)]
-        .filter(([key]) => !known.has(key))
-        .map(([, location]) => checkLocation(after, location, context))
-      return remarks.length === 0 ? [] : Promise.all(remarks).then(all => all.flat())
+      for (const [key, location] of applicationsOf(after, context.after))
+        if (!known.has(key)) yield checkLocation(after, location, context)
     },
   }
 }

@@ -16,6 +16,7 @@
  * A check must never refuse a change because of a mistake that the stored site already has. Only a
  * loss that a slow check finds may refuse an undo.
  */
+
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import type { Work } from '../../../lib/pure/work.ts'
 import {
@@ -39,12 +40,23 @@ import {
   type SpecLocation,
 } from '../../model/sites/parts.ts'
 import type { Site, SiteSpec } from '../../model/sites/site.ts'
-import { POOL, type Pool } from '../../pools/feature.ts'
+import { POOL, type Pool, upAddresses } from '../../pools/feature.ts'
 import { siteToSpec } from '../changes.ts'
 import { SITE } from '../kind.ts'
 
 /** Maximum number of sites that the slow checks examine in one request. */
 const SLOW_SITES_MAX = 100
+
+const TARGET_FIELDS = [
+  'to',
+  'php',
+  'pool',
+  'directory',
+  'phpRoot',
+  'machine',
+  'protocol',
+  'serverTls',
+] as const
 
 /** One version of a site. */
 export interface CheckedSite {
@@ -101,28 +113,8 @@ export function versionsAt(
 /** For `isLoss`: the remark's location serves visitors now, and the change sends them elsewhere or by another protocol. */
 export function isRetargeted(change: SiteChange, { field }: Remark): boolean {
   const { old, current } = versionsAt(change, field)
-  const targetOf = ({
-    to,
-    php,
-    pool,
-    directory,
-    phpRoot,
-    machine,
-    protocol,
-    serverTls,
-    access,
-  }: SpecLocation): string =>
-    JSON.stringify([
-      to,
-      php,
-      pool,
-      directory,
-      phpRoot,
-      machine,
-      protocol,
-      serverTls,
-      access?.service?.url,
-    ])
+  const targetOf = (location: SpecLocation): string =>
+    JSON.stringify([...TARGET_FIELDS.map(name => location[name]), location.access?.service?.url])
   return old !== undefined && current !== undefined && targetOf(old) !== targetOf(current)
 }
 
@@ -137,11 +129,14 @@ export interface SiteCheck extends CheckBase {
 
 export interface SlowSiteCheck extends CheckBase {
   /**
-   * Runs for all changed sites at the same time, and must not reject. If no I/O is needed, return a
-   * list and not a promise: after waiting for a promise, the leader must plan the request again.
+   * Runs for all changed sites at the same time, and must not reject. Yield a promise only for
+   * I/O: after waiting for a promise, the leader must plan the request again.
    * Read `context` before the first `await`, because later writes change `context`.
    */
-  check(change: SiteChange, context: GuardContext): Remark[] | Promise<Remark[]>
+  check(
+    change: SiteChange,
+    context: GuardContext,
+  ): Iterable<Remark | Promise<Remark | Remark[] | null>>
 }
 
 /**
@@ -238,20 +233,18 @@ export function slowSiteGuard({ reason, severity, isLoss, check }: SlowSiteCheck
     *check(changes, context): Work<GuardResult> {
       const results: GuardResult[] = []
       for (const change of siteChangesOf(changes, context, SLOW_SITES_MAX)) {
-        const observationsOf = (remarks: Remark[]): Observation[] =>
-          remarks.map(remark => ({
+        const observe = (found: Remark | Remark[] | null): Observation[] =>
+          [found ?? []].flat().map(remark => ({
             ...remarkToObservation(reason, change.name, remark),
             isLoss: isLoss?.(change, remark) === true,
           }))
-        const remarks = check(change, context)
-        const result = Array.isArray(remarks)
-          ? observationsOf(remarks)
-          : remarks.then(observationsOf)
+        const own = Array.from(check(change, context), found =>
+          found instanceof Promise ? found.then(observe) : observe(found),
+        )
         // A rejection reaches the caller through `Promise.all` below, but this generator may pause
-        // before it gets there. The empty handler keeps Node from reporting an unhandled rejection
-        // in the meantime.
-        if (!Array.isArray(result)) result.catch(() => {})
-        results.push(result)
+        // before it gets there. Until then it must not count as unhandled.
+        void Promise.allSettled(own)
+        results.push(...own)
         yield change.after?.locations.length ?? 1
       }
       return results.every(result => Array.isArray(result))
@@ -323,4 +316,9 @@ function checkedSite(name: string, ruleOf: GuardContext['after']): CheckedSite |
   if (stored === undefined) return null
   const spec = siteToSpec(name, stored, pool => ruleOf(POOL, pool))
   return { name, spec, stored, locations: resolveLocations(stored) }
+}
+
+/** Returns the backends that are up, without unix sockets and SRV names. */
+export function dialableBackends(pool: Pool): string[] {
+  return upAddresses(pool).filter(address => !/^(?:unix|srv):\D/.test(address))
 }

@@ -2,6 +2,7 @@
 
 import { parseHostPort } from '../../../lib/os/sockets.ts'
 import { namesText } from '../../../lib/pure/format.ts'
+import { groupBy } from '../../../lib/pure/group-by.ts'
 import type { Guard, GuardContext, Observation, RuleDiff } from '../../changes/guards/guard.ts'
 import { overlap, type StreamChances } from '../../compiler/operator/stream-ports.ts'
 import type { Site } from '../../model/sites/site.ts'
@@ -110,13 +111,8 @@ function wrongCount({ name, responses }: (typeof PROTOCOLS)[number], given: numb
     given < responses
       ? 'nginx ends each session before the response, so clients get none'
       : 'nginx waits for responses that never come, and counts that as a failure of the backend'
-  return [
-    {
-      field: 'udpResponses',
-      message: `this looks like ${name}. With --udp-responses ${given}, ${effect}`,
-      remedy: `use --udp-responses ${responses}`,
-    },
-  ]
+  const message = `this looks like ${name}. With --udp-responses ${given}, ${effect}`
+  return [{ field: 'udpResponses', message, remedy: `use --udp-responses ${responses}` }]
 }
 
 const PORT_UNAVAILABLE = 'PORT_UNAVAILABLE'
@@ -173,19 +169,16 @@ function portObservations(
   const nodesByFault = new Map<string, string[]>()
 
   // Gateways with the same `network` run on one host, and compete for its ports.
-  const addressesByNetwork = new Map<string, (string | null)[]>()
-  for (const { network, address } of chancesByNode.values())
-    addressesByNetwork.set(network, [...(addressesByNetwork.get(network) ?? []), address])
+  const neighbours = groupBy(chancesByNode.values(), ({ network }) => network)
 
   // `obstacle` says why the gateway can serve no TCP or UDP site at all. `address` is the address
   // on which its sites listen; null means all addresses.
   for (const [node, { obstacle, taken, network, address }] of chancesByNode) {
-    const isShared =
-      (addressesByNetwork.get(network) ?? []).filter(other => overlap(address, other)).length > 1
+    const rivals = neighbours.get(network)?.filter(other => overlap(address, other.address)) ?? []
     const fault =
       obstacle ??
       taken.find(takenPort => isSamePort(takenPort, port))?.fault ??
-      (isShared ? sharedHostFault(port) : null)
+      (rivals.length > 1 ? sharedHostFault(port) : null)
     if (fault !== null) nodesByFault.set(fault, [...(nodesByFault.get(fault) ?? []), node])
   }
 

@@ -9,12 +9,19 @@
  * For the first two, the leader sends one line to a backend and compares the reactions. The backend
  * may log that line. So this happens only when the setting changes, and not with `--no-check`.
  */
+
 import { connect } from 'node:net'
 import { addressText, type HostPort, parseHostPort } from '../../../lib/os/sockets.ts'
 import { parseDays } from '../../../lib/pure/duration.ts'
 import type { Site } from '../../model/sites/site.ts'
-import { POOL, type Pool, PROBE_MS_MAX, upAddresses } from '../../pools/feature.ts'
-import { isServing, type Remark, type SiteCheck, type SlowSiteCheck } from './site-check.ts'
+import { POOL, type Pool, PROBE_MS_MAX } from '../../pools/feature.ts'
+import {
+  dialableBackends,
+  isServing,
+  type Remark,
+  type SiteCheck,
+  type SlowSiteCheck,
+} from './site-check.ts'
 
 /** A site before or after a change, with its pool. */
 export interface TcpTarget {
@@ -70,17 +77,18 @@ export const TCP_BACKENDS_CHECK: SlowSiteCheck = {
   reason: 'BACKEND_PROTOCOL',
   severity: 'inform',
   isLoss: isServing,
-  check({ name, before, after }, context) {
+  *check({ name, before, after }, context) {
     const targetOf = (site: Site | undefined, ruleOf: typeof context.after): TcpTarget => ({
       site,
       pool: ruleOf(POOL, site?.pool ?? ''),
     })
     const old = targetOf(before?.stored, context.before)
     const changed = targetOf(after?.stored, context.after)
-    if (context.isRestoring) return []
+    if (context.isRestoring) return
     // The author of a site does not control the backends of a shared pool.
-    if (!context.owns(POOL.name, changed.site?.pool ?? '') && changed.pool?.site !== name) return []
-    return tcpBackendFault(old, changed)?.then(fault => (fault ? [fault] : [])) ?? []
+    if (!context.owns(POOL.name, changed.site?.pool ?? '') && changed.pool?.site !== name) return
+    const fault = tcpBackendFault(old, changed)
+    if (fault !== null) yield fault
   },
 }
 
@@ -110,9 +118,7 @@ export function tcpBackendFault(
 /** The address of a pool for a group of gateways may lead to another backend from this host. */
 function backendsOf({ site, pool }: TcpTarget): HostPort[] {
   if (site?.tcp === undefined || site.off || !pool?.check || (pool.group ?? site.group)) return []
-  return upAddresses(pool)
-    .filter(address => !/^(?:unix|srv):\D/.test(address))
-    .flatMap(address => parseHostPort(address) ?? [])
+  return dialableBackends(pool).flatMap(address => parseHostPort(address) ?? [])
 }
 
 async function refusesHeader(backend: HostPort): Promise<Remark | null> {

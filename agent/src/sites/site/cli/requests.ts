@@ -3,16 +3,17 @@
  * warnings name fields, but the user has typed flags. So each line for the terminal gets its flags.
  */
 
-import { refusingFindings, sendConfirmed } from '../../../cli/ask.ts'
-import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
+import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import { CommandError, EXIT, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { Answer } from '../../../cli/endpoint.ts'
 import { strictRefusal } from '../../../platform/strict.ts'
 import type { FieldError } from '../../../types/field-errors.ts'
-import { adviceOf, type Finding, GUARD_REFUSED } from '../../../types/rules/guards.ts'
+import { adviceOf, type Finding, SERVERS_SILENT } from '../../../types/rules/guards.ts'
+import { GuardRefusal, responseError } from '../../changes/cli/send.ts'
+import { AFTER_WAIT_REMEDY, type Attempt, submit } from '../../changes/cli/submit.ts'
 import { explainedError, newPartsOfSpec } from '../../changes/upgrade-advice.ts'
-import { LOCAL_BACKENDS_DOWN } from '../../model/pools/reasons.ts'
+import { LOCAL_BACKENDS_DOWN, SITE_BACKEND_REASONS } from '../../model/pools/reasons.ts'
 import { SITES_PATH, type SiteChanged, type SiteInfo } from '../../model/sites/api-types.ts'
 import { valueAt } from '../../model/sites/options/option.ts'
 import { FLAGS, VALUE_FIELDS } from '../../model/sites/options/table.ts'
@@ -24,17 +25,6 @@ import { siteName } from '../../model/sites/site.ts'
  * gateways before it responds.
  */
 const WRITE_EXTRA_TIMEOUT_MS = 10_000
-
-/** The leader has refused a change because its new backends do not respond. */
-export class UnresponsiveBackendsError extends CommandError {
-  /** Which backends do not respond, and why. */
-  readonly finding: string
-
-  constructor({ message, code }: CommandError, finding: Finding | undefined) {
-    super(EXIT.failed, message, { status: 409, code })
-    this.finding = finding?.message ?? message
-  }
-}
 
 /** Validates and normalizes a site's name from the command line. Throws a usage error. */
 export function parseName(text: string): string {
@@ -65,82 +55,59 @@ export async function readSite(
 /**
  * Asks the leader to write or remove a site. With `--preview`, the leader only checks the change.
  * @param body the request body. If it has no `spec`, the site is removed.
- * @param mayWait true: sockets and loopback ports that do not respond yet are an `UnresponsiveBackendsError` too
+ * @param waitMs how long to wait for new backends that do not respond yet
  * @throws CommandError if the leader refuses
  */
 export async function writeSite(
   context: Context,
   name: string,
   body: { readonly spec?: object; readonly [field: string]: unknown },
-  mayWait = false,
+  waitMs = 0,
 ): Promise<SiteChanged> {
-  const { client, preview } = context
-  const send = async (force: boolean): Promise<Answer> => {
-    const path = context.checks.pathOf(siteApiPath(name), force)
+  const { checks, preview } = context
+  const { spec = {} } = body
+  // A preview is a PUT or DELETE too, because the leader runs the same checks as for a write.
+  const timeoutMs = context.client.timeoutMs + WRITE_EXTRA_TIMEOUT_MS
+  const client = context.client.with({ mayWrite: true, timeoutMs })
+  const send = async ({ force }: Attempt): Promise<SiteChanged> => {
+    const path = checks.pathOf(siteApiPath(name), force)
     const request = jsonRequest(body.spec ? 'PUT' : 'DELETE', path, { ...body, preview })
-    const answer = await sendWrite(client, request)
-    const awaited = refusingFindings(answer).find(({ reason }) => reason === LOCAL_BACKENDS_DOWN)
-    if (awaited && mayWait) throw new UnresponsiveBackendsError(answerError(answer), awaited)
-    return answer
+    const response = await client.send({ ...request, repeatable: true })
+    if (response.status === 200) return parseBody(response)
+    throw await refusalWithFlags(context, response, spec)
   }
-
-  const answer = await sendConfirmed(context, send, finding =>
-    findingLine(finding, body.spec ?? {}),
-  )
-  if (answer.status === 200) {
-    const changed = parseBody<SiteChanged>(answer)
-    // For a change that is rolled out in stages, the response describes the site before the
-    // rollout. So the site is read again.
-    const isStaged = changed.rollout !== undefined && changed.site !== null
-    return isStaged ? { ...changed, site: await readSite(context, name) } : changed
-  }
-
-  // An older leader refuses options that it does not know. `explainedError` then names the option
-  // and the release that it needs, which it finds in the list from `newPartsOfSpec`.
-  const error = await explainedError(context, answerError(answer), () =>
-    newPartsOfSpec(context.ruleKinds, body.spec),
-  )
-  if (error.code === 'SERVERS_SILENT')
-    throw new UnresponsiveBackendsError(
-      error,
-      parseBody<{ findings: Finding[] }>(answer).findings[0],
-    )
-  const lines = refusalLines(error.code, answer, body.spec ?? {})
-  if (lines === null) throw error
-  throw new CommandError(EXIT.failed, lines.join('\n'), { status: answer.status, code: error.code })
+  const changed = await submit(context, send, {
+    wait: { reasons: [...SITE_BACKEND_REASONS, LOCAL_BACKENDS_DOWN], ms: waitMs },
+    describe: finding => findingLine(finding, spec),
+  })
+  // For a change that is rolled out in stages, the response describes the site before the rollout.
+  const isStaged = changed.rollout !== undefined && changed.site !== null
+  return isStaged ? { ...changed, site: await readSite(context, name) } : changed
 }
 
-/**
- * A preview is a PUT or DELETE too, because the leader runs the same checks as for a write.
- * `mayWrite` lets the client send such a request during a preview. `repeatable` lets it send the
- * request again if the response is lost.
- */
-function sendWrite(
-  client: Context['client'],
-  request: ReturnType<typeof jsonRequest>,
-): Promise<Answer> {
-  const timeoutMs = client.timeoutMs + WRITE_EXTRA_TIMEOUT_MS
-  return client.with({ mayWrite: true, timeoutMs }).send({ ...request, repeatable: true })
-}
-
-/**
- * Returns the lines of a refusal, each with the flag that it concerns. Returns null if the leader's
- * own message should be printed instead.
- */
-function refusalLines(code: string | null, answer: Answer, spec: object): string[] | null {
+/** Returns the error for a refused write. Each of its lines names the flag that it concerns. */
+async function refusalWithFlags(
+  context: Context,
+  response: Answer,
+  spec: object,
+): Promise<CommandError> {
+  const newParts = () => newPartsOfSpec(context.ruleKinds, spec)
+  const error = await explainedError(context, responseError(response), newParts)
+  const { code, message } = error
   if (code === 'BAD_SITE') {
-    const { errors } = parseBody<{ errors: FieldError[] }>(answer)
-    return errors.map(({ field, message }) =>
+    const lines = parseBody<{ errors: FieldError[] }>(response).errors.map(({ field, message }) =>
       [flagTextForField(field, spec, true), message].filter(Boolean).join(': '),
     )
+    return new CommandError(EXIT.failed, lines.join('\n'), { status: response.status, code })
   }
-  if (code !== GUARD_REFUSED) return null
-  const refusing = refusingFindings(answer)
-  // A warning refuses only in strict mode, and the message says how to turn that mode off. A
-  // change that cannot work keeps the leader's message.
-  if (refusing.some(({ severity }) => severity === 'refuse')) return null
-  const lines = refusing.map(finding => findingLine(finding, spec))
-  return [strictRefusal(lines, '--no-strict')]
+  if (!(error instanceof GuardRefusal)) return error
+  const { findings } = error
+  if (code === SERVERS_SILENT)
+    return new GuardRefusal(`${message}. ${AFTER_WAIT_REMEDY} --force`, findings, code)
+  // A change that cannot work keeps the leader's message. A warning refuses only in strict mode.
+  if (findings.some(({ severity }) => severity === 'refuse')) return error
+  const lines = findings.map(finding => findingLine(finding, spec))
+  return new GuardRefusal(strictRefusal(lines, '--no-strict'), findings)
 }
 
 /**

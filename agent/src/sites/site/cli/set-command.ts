@@ -1,19 +1,17 @@
 /**
  * The command `raft-nginx site set`. It reads the stored site, applies the flags to it (edit.ts),
- * and asks the leader to write the result. It repeats these steps if somebody else has changed the
- * site meanwhile, or if the new backends do not respond yet. Then it waits for the gateways and the
- * certificate, and prints the site's status.
+ * and submits the result like any other change (changes/cli/submit.ts). Then it waits for the
+ * gateways and the certificate, and prints the site's status.
  */
 
-import { randomInt } from 'node:crypto'
-import { setTimeout as pause } from 'node:timers/promises'
 import { confirmLosses, YES_OPTION } from '../../../cli/ask.ts'
 import { did, reportChange } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
-import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
+import { failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, parseSeconds } from '../../../cli/context.ts'
 import { inheritedLines } from '../../changes/cli/confirm.ts'
 import { readInput } from '../../changes/cli/input.ts'
+import { retryOnConflict } from '../../changes/cli/submit.ts'
 import { withInheritanceStated } from '../../model/sites/access.ts'
 import type { SiteChanged } from '../../model/sites/api-types.ts'
 import type { AccountBinding } from '../../model/sites/certificate.ts'
@@ -23,13 +21,7 @@ import type { SiteSpec } from '../../model/sites/site.ts'
 import { editSpec } from './edit.ts'
 import { addSiteFlags, type FlagStep, readInputs } from './options.ts'
 import { siteStatusLines } from './report.ts'
-import {
-  parseName,
-  readSite,
-  UnresponsiveBackendsError,
-  warningLines,
-  writeSite,
-} from './requests.ts'
+import { parseName, readSite, warningLines, writeSite } from './requests.ts'
 import { awaitGateways, awaitSites, awaitTlsPorts, requireActive } from './wait.ts'
 
 interface Options {
@@ -40,23 +32,8 @@ interface Options {
   readonly eabKeyFile?: string
 }
 
-/** What the user has asked for. */
-interface SiteEdit {
-  readonly name: string
-  readonly aliases: readonly string[]
-  /** The flags with their values, in the order of the command line. */
-  readonly steps: readonly FlagStep[]
-  /** Steps that are applied first if the site is new. */
-  readonly defaults: readonly FlagStep[]
-  /** The external account binding for an ACME CA, from `--eab-kid` and `--eab-key-file`. */
-  readonly binding: AccountBinding | undefined
-}
-
 /** The default of `--wait` for new backends that do not respond yet. */
 const BACKENDS_WAIT_MS = 10_000
-/** The pause between two attempts while the new backends do not respond. */
-const PAUSE_MS = 250
-const CONFLICTS_MAX = 20
 const LINE_CHARS_MAX = 140
 
 export function addSetCommand(parent: Command): void {
@@ -90,18 +67,7 @@ export function addSetCommand(parent: Command): void {
       'raft-nginx site set shop.example --maintenance --unset limit',
     )
     .writes(async (context: Context, first: string, others: string[], options: Options) => {
-      const given = takeSteps()
-      const name = parseName(first)
-      const aliases = [...new Set(others.map(parseAlias))].filter(alias => alias !== name)
-      // A new site whose name is typed as `http://…` gets no TLS.
-      const defaults: FlagStep[] = /^http:\/\//i.test(first) ? [['tls', 'off']] : []
-      const binding = await readAccountBinding(context, options)
-      const steps = await readInputs(context, given)
-      const changed = await writeWithRetries(
-        context,
-        { name, aliases, steps, defaults, binding },
-        options,
-      )
+      const changed = await setSite(context, [first, ...others], takeSteps(), options)
       await awaitAndReport(context, changed, options)
     })
 }
@@ -124,86 +90,36 @@ async function readAccountBinding(
   return { kid: eabKid, hmacKey: await readInput(context, eabKeyFile, text => text.trim()) }
 }
 
-/**
- * Repeats the write after a conflict with another writer, and while new backends do not respond.
- */
-async function writeWithRetries(
+/** Reads, edits and writes the site. `given` has the flags, in the order of the command line. */
+async function setSite(
   context: Context,
-  edit: SiteEdit,
+  [first = '', ...others]: readonly string[],
+  given: readonly FlagStep[],
   options: Options,
 ): Promise<SiteChanged> {
-  const waitMs = context.preview ? 0 : (options.wait ?? BACKENDS_WAIT_MS)
-  const end = performance.now() + waitMs
-  for (let conflicts = 0, waits = 0; ;) {
-    const isFirst = conflicts + waits === 0
-    const mayWait = performance.now() < end
-    const result = await editAndWriteOnce(context, edit, { ...options, mayWait, isFirst }).catch(
-      (error: unknown) => {
-        if (error instanceof CommandError && error.status === 409) return error
-        throw error
-      },
-    )
-    if (!(result instanceof CommandError)) return result
-
-    if (result.code === 'CONFLICT' && ++conflicts < CONFLICTS_MAX) {
-      // A random and growing pause keeps two writers from colliding again.
-      await pause(randomInt(20 * conflicts))
-      continue
-    }
-
-    if (!(result instanceof UnresponsiveBackendsError)) throw result
-    await pauseForBackends(context, result, {
-      isOver: !mayWait,
-      isFirst: waits++ === 0,
-      waitMs,
-    })
-  }
-}
-
-/** Pauses before the next attempt, or throws if the time to wait for the backends is over. */
-async function pauseForBackends(
-  context: Context,
-  { message, code, finding }: UnresponsiveBackendsError,
-  {
-    isOver,
-    isFirst,
-    waitMs,
-  }: { readonly isOver: boolean; readonly isFirst: boolean; readonly waitMs: number },
-): Promise<void> {
-  const remedy = 'Fix this, wait longer with --wait, or add --force'
-  if (isOver) throw new CommandError(EXIT.failed, `${message}. ${remedy}`, { status: 409, code })
-  if (isFirst && !context.json)
-    context.stderr.write(`waiting up to ${waitMs / 1000} s: ${finding}\n`)
-  await pause(PAUSE_MS)
-}
-
-/**
- * Reads, edits and writes the site once. The write fails with a conflict if somebody else has
- * changed the site since the read.
- */
-async function editAndWriteOnce(
-  context: Context,
-  edit: SiteEdit,
-  options: Options & { readonly mayWait: boolean; readonly isFirst: boolean },
-): Promise<SiteChanged> {
-  const { mayWait, isFirst, force } = options
-  const { name, aliases, steps, defaults, binding } = edit
-  const old = await readSite(context, name)
-  if (old !== null && old.name !== name)
-    throw failure(
-      `${name} is a name of the site ${old.name}: change that site, or first remove the name from it`,
-    )
-
-  const edited = editSpec(old?.spec ?? {}, aliases, old ? steps : [...defaults, ...steps])
-  // A site keeps its defaults if the spec has none, so `--unset defaults` must name the new ones.
-  const spec = old?.spec.defaults === undefined ? edited : { defaults: '1.4', ...edited }
-  // Only the first attempt may ask the user for a confirmation.
-  if (isFirst && 'expires' in spec && old !== null && old.spec.expires === undefined)
-    await confirmLosses(context, [`the whole site ${name} will be removed at ${spec.expires}`])
-  // A leader of 1.8.0 must refuse a path that it would make more open than it was typed.
-  const stated = withInheritanceStated<SiteSpec>(spec, old?.spec)
-  // `index` is the log index of the version that was read, or 0 for a new site.
-  return writeSite(context, name, { spec: stated, index: old?.index ?? 0, force, binding }, mayWait)
+  const { force, wait = BACKENDS_WAIT_MS } = options
+  const name = parseName(first)
+  const aliases = [...new Set(others.map(parseAlias))].filter(alias => alias !== name)
+  // A new site whose name is typed as `http://…` gets no TLS.
+  const defaults: FlagStep[] = /^http:\/\//i.test(first) ? [['tls', 'off']] : []
+  const binding = await readAccountBinding(context, options)
+  const steps = await readInputs(context, given)
+  return retryOnConflict(async attempt => {
+    const old = await readSite(context, name)
+    if (old !== null && old.name !== name)
+      throw failure(
+        `${name} is a name of the site ${old.name}: change that site, or first remove the name from it`,
+      )
+    const edited = editSpec(old?.spec ?? {}, aliases, old ? steps : [...defaults, ...steps])
+    // A site keeps its defaults if the spec has none, so `--unset defaults` must name the new ones.
+    const spec = old?.spec.defaults === undefined ? edited : { defaults: '1.4', ...edited }
+    if (attempt === 1 && 'expires' in spec && old !== null && old.spec.expires === undefined)
+      await confirmLosses(context, [`the whole site ${name} will be removed at ${spec.expires}`])
+    // A leader of 1.8.0 must refuse a path that it would make more open than it was typed.
+    const stated = withInheritanceStated<SiteSpec>(spec, old?.spec)
+    // `index` is the log index of the version that was read, or 0 for a new site.
+    return writeSite(context, name, { spec: stated, index: old?.index ?? 0, force, binding }, wait)
+  })
 }
 
 /** Waits for the site and prints its status. Throws unless the site is active on all gateways. */
