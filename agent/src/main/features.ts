@@ -1,4 +1,4 @@
-/** Both halves in one process, for an edge. A member has the site manager in a child process: see `startHalves` in agent.ts. */
+/** The store and the site manager in one process, for an edge. A member has the site manager in a child process: see `startAllFeatures` in agent.ts. */
 
 import { localCalls } from '../lib/children/calls.ts'
 import type { MountedFeature } from '../platform/http/exchange.ts'
@@ -8,36 +8,43 @@ import { SiteManagerAway } from '../server/site-manager/away.ts'
 import type { SiteManager } from '../server/site-manager/interface.ts'
 import { sentReport } from '../sites/status/feature.ts'
 import {
+  factsOf,
   mountSiteManager,
   type SiteManagerServices,
+  siteManagerOffersOf,
   startSiteManager,
 } from './site-manager-features.ts'
-import { factsOf, siteManagerOffersOf } from './site-manager-offers.ts'
-import { type Mounted, mountStore, type StoreServices, startStore } from './store-features.ts'
-import { memoryReadsStateOf, storeOffersOf } from './store-offers.ts'
+import {
+  type Mounted,
+  memoryReadsStateOf,
+  mountStore,
+  type StoreServices,
+  startStore,
+  storeOffersOf,
+} from './store-features.ts'
 
 export type Services = StoreServices & SiteManagerServices
 
 export async function startFeatures(core: Omit<Agent, 'siteManager'>): Promise<Required<Services>> {
-  let ofFleet: Required<SiteManagerServices> | null = null
+  let ofSites: Required<SiteManagerServices> | null = null
   const since = core.clock.wallMs()
   const siteManager: SiteManager = {
     ...localCalls(() => {
-      if (ofFleet === null) throw new SiteManagerAway('it is starting')
-      return siteManagerOffersOf(ofFleet)
+      if (ofSites === null) throw new SiteManagerAway('it is starting')
+      return siteManagerOffersOf(ofSites)
     }),
-    facts: () => ofFleet && factsOf(ofFleet),
+    facts: () => ofSites && factsOf(ofSites),
     state: () => ({ state: 'running', since, restarts: 0, lastFailure: null, mayLead: true }),
   }
   const ofStore = await startStore({ ...core, siteManager })
   const offers = storeOffersOf(core, ofStore)
-  ofFleet = await startSiteManager({
+  ofSites = await startSiteManager({
     ...core,
     tokens: ofStore.tokens,
     store: localCalls(() => offers),
     memoryReadsState: () => memoryReadsStateOf(ofStore),
   })
-  return { ...ofStore, ...ofFleet }
+  return { ...ofStore, ...ofSites }
 }
 
 /** What the HTTP server gets of the features. */

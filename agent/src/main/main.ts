@@ -3,16 +3,18 @@
  *
  * It starts its parts in this order (`main/agent.ts`):
  *
- * 1. the configuration (`config/`)
+ * 1. the configuration (`platform/settings/`)
  * 2. the node, which repairs a damaged disk: a member's with Raft (`main/member.ts`), or an edge's (`main/edge.ts`)
  * 3. the forwarder, on which nginx sends writes to the leader
- * 4. the store's features (`main/store-features.ts`), the site manager (`main/site-manager-main.ts`), and the HTTP server with the routes of both (`http/`)
+ * 4. the store's features (`main/store-features.ts`), the site manager (`main/site-manager-main.ts`), and the HTTP server with the routes of both (`server/http/`)
  * 5. with the setting `join`: requests to the agents of the cluster to add this node
- * 6. if a relay serves nginx meanwhile: the socket for nginx, once the node has caught up (`main/catch-up.ts`)
+ * 6. if a relay serves nginx meanwhile: the socket for nginx, once the node has caught up
  *
- * On SIGTERM and SIGINT the visitors of modules go to the relay (`machines/agent/stop.ts`), and a leader lets another node take over.
+ * On SIGTERM and SIGINT the visitors of deployed machines go to the relay (`machines/agent/stop.ts`), and a leader lets another node take over.
  * Then the agent answers the requests that it has, while
- * gateways send new ones elsewhere (`http/shutdown.ts`). The node stops last, because those requests need it.
+ * gateways send new ones elsewhere (`server/http/server.ts`). The node stops last, because those requests need it.
+ *
+ * The relay is a process of its own (`main/relay.ts`), and so is the command line (`main/cli/`).
  *
  * An error in the Raft node ends the process at once, with nothing closed: see `fatalExit`.
  */

@@ -1,4 +1,4 @@
-/** The OpenAPI document of both halves. The build computes it: see site-manager-outline.built.ts. */
+/** The OpenAPI document of the store and the site manager. The build computes it: see site-manager-outline.built.ts. */
 
 import { VERSION } from '../lib/os/package-files.ts'
 import { openApi } from '../server/http/openapi.ts'

@@ -14,6 +14,7 @@ import {
   waitUntilEmpty,
 } from '../lib/os/sockets.ts'
 import { NODE_ID } from '../lib/pure/node-id.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import { type SendToAgent, sendToPeerPort } from '../platform/agent-client.ts'
 import type { Config } from '../platform/settings/config.ts'
 import { asNodeId, type NodeId } from '../raft/types.ts'
@@ -21,18 +22,21 @@ import type { Links } from '../server/edges/links/links.ts'
 import type { DialMember } from '../server/edges/links/members.ts'
 import { type Forwarder, startForwarder } from '../server/forwarder/forwarder.ts'
 import type { HttpServer } from '../server/http/server.ts'
-import { keepMemberFile } from '../server/relay/member-file.ts'
+import { keepMemberFile, memberFileOf } from '../server/relay/member-file.ts'
 import type { NodeApi, NodeStatus } from '../store/api/node-api.ts'
 import type { KeySource } from '../store/node/key-keeper.ts'
-import { type Connector, type PeerProtocol, PLAIN_TCP } from '../store/peers/connector.ts'
+import {
+  type Connector,
+  OWN_USER_TCP,
+  type PeerProtocol,
+  PLAIN_TCP,
+} from '../store/peers/connector.ts'
 import { type Credentials, readCredentials } from '../store/peers/credentials.ts'
-import { OWN_USER_TCP } from '../store/peers/own-user-connector.ts'
 import { asSocket, HTTP_STREAM } from '../store/peers/stream.ts'
 import { StreamMultiplexer } from '../store/peers/stream-multiplexer.ts'
 import { StreamPool } from '../store/peers/stream-pool.ts'
 import type { TcpTransport } from '../store/peers/tcp-transport.ts'
 import { TlsConnector } from '../store/peers/tls-connector.ts'
-import { memberFileOf } from './member-file-path.ts'
 import { errorMessage } from './process.ts'
 
 interface Shared {
@@ -144,11 +148,7 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
   let tree: Pick<Links, 'acceptMember'> | null = null
   const accepted = new Set<StreamMultiplexer>()
   let isFinishing = false
-  const track = (multiplexer: StreamMultiplexer): void => {
-    accepted.add(multiplexer)
-    multiplexer.socket.once('close', () => accepted.delete(multiplexer))
-    if (isFinishing) multiplexer.renew()
-  }
+  /** Serves the requests that another agent forwards, each on a stream of this connection. */
   const serveStreams = (socket: Socket, peer: NodeId): void => {
     const onStream = (stream: Duplex, label: string): void => {
       if (http === null) misdirect(stream)
@@ -156,7 +156,13 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
         http.acceptPeerStream(asSocket(stream, peer), { socket, peer, judge: connector })
       else http.acceptForwarded(stream)
     }
-    track(acceptStreams(socket, onStream, { connector, clock }))
+    const multiplexer = new StreamMultiplexer(socket, { clock, onStream })
+    const cancel = connector.onCredentialsChange(() => {
+      if (!connector.isTrusted(socket)) multiplexer.renew()
+    })
+    accepted.add(multiplexer)
+    socket.once('close', cancel).once('close', () => accepted.delete(multiplexer))
+    if (isFinishing) multiplexer.renew()
   }
   return {
     connector,
@@ -227,20 +233,6 @@ function keySourceOf(
   }
 }
 
-/** Serves the requests that another agent forwards, each on a stream of this connection. */
-function acceptStreams(
-  socket: Socket,
-  onStream: (stream: Duplex, label: string) => void,
-  { connector, clock }: { readonly connector: Connector; readonly clock: Clock },
-): StreamMultiplexer {
-  const multiplexer = new StreamMultiplexer(socket, { clock, onStream })
-  const cancel = connector.onCredentialsChange(() => {
-    if (!connector.isTrusted(socket)) multiplexer.renew()
-  })
-  socket.once('close', cancel)
-  return multiplexer
-}
-
 /** Lists the members for the relay of this host, if the node has an nginx. */
 export function publishMembers(config: Config, node: StatusSource, shared: Shared): void {
   if (config.server.socket === null) return
@@ -255,7 +247,7 @@ type StatusSource = Pick<NodeApi<never, unknown>, 'status'>
  */
 export async function startForwarding(
   { server: { socket, socketMode } }: Config,
-  node: Pick<NodeApi<never, unknown>, 'status'>,
+  node: StatusSource,
   pool: Pick<StreamPool, 'openStream'> | null,
 ): Promise<Forwarder | null> {
   if (socket === null || pool === null) return null
@@ -275,9 +267,5 @@ export async function startForwarding(
 
 /** No members while the node has no status yet; addresses are then taken from the configuration. */
 function clusterOf(node: StatusSource): Pick<NodeStatus, 'members' | 'leader'> {
-  try {
-    return node.status()
-  } catch {
-    return { members: [], leader: null }
-  }
+  return parsedOrNull(() => node.status()) ?? { members: [], leader: null }
 }

@@ -36,9 +36,6 @@ For tests: with RAFT_NGINX_FAIL=POINT:kill@N in the environment the agent kills 
 fault point POINT for the Nth time, for example persist:after:kill@5.
 `
 
-/** Version of the package. */
-export const version: string = VERSION
-
 /** Reads the configuration that the command line names. Exits after `--help` and `--version`, and after an error. */
 export function configFromCommandLine(): Config {
   const usageError = (problem: string): never => {
@@ -48,7 +45,7 @@ export function configFromCommandLine(): Config {
   const { config: file, inmem, version: wantsVersion, help } = commandLine(usageError)
   if (help || wantsVersion) {
     guardOutput()
-    process.stdout.write(help ? USAGE : `${version}\n`)
+    process.stdout.write(help ? USAGE : `${VERSION}\n`)
     process.exit(0)
   }
   if (file === undefined) return usageError('--config FILE is missing')
@@ -95,13 +92,13 @@ export function plannedCrash(): FaultPointHook {
  */
 export function fatalExit(
   config: Config,
-  { logger, version }: { readonly logger: Logger; readonly version: string },
+  logger: Logger,
 ): (error: unknown, recording: Recording | null) => never {
   return (error, recording) => {
     // SQLite's own errors do not name the file.
     const where = codeOf(error)?.startsWith('SQLITE_IOERR') ? ` in ${config.raftDir}` : ''
     const message = errorMessage(error) + where
-    const flight = recording === null ? null : { ...recording, version, error: message }
+    const flight = recording === null ? null : { ...recording, version: VERSION, error: message }
     const flightLog = flight === null ? null : saveFlightLog(config, flight)
     if (isStateMachineDamage(config, error)) recordDamage(config.raftDir, message)
     const entry = failedEntryOf(error)
@@ -112,7 +109,7 @@ export function fatalExit(
   }
 }
 
-/** For an agent with a user's module: an uncaught error of that module is logged, and any other ends the process. */
+/** For an agent with a user's engine: an uncaught error of that engine is logged, and any other ends the process. */
 export function surviveUsersErrors(logger: Logger): void {
   const logError = createErrorLog(logger)
   containUserCode({

@@ -1,9 +1,15 @@
 /** The features of the site manager. `platform/feature.ts` says what a feature is. */
-
 import type { MountedFeature } from '../platform/http/exchange.ts'
-import type { Store } from '../server/site-manager/interface.ts'
+import type { SiteManagerOffers } from '../platform/offers.ts'
+import type { SiteManagerFacts, Store } from '../server/site-manager/interface.ts'
 import { applyFeature } from '../sites/apply/feature.ts'
-import { CERTIFICATES } from '../sites/certificates/feature.ts'
+import {
+  CERTIFICATES,
+  SiteSecrets,
+  sharedMachineKey,
+  storeKeyId,
+} from '../sites/certificates/feature.ts'
+import { labelsOf, writeLabelChange } from '../sites/changes/labels.ts'
 import { COMPILER } from '../sites/compiler/agent/feature.ts'
 import { CONFIG_SYNC, createTrialControl, filesInHistory } from '../sites/config-sync/feature.ts'
 import { EXPLAIN } from '../sites/explain/feature.ts'
@@ -16,7 +22,8 @@ import { STATUS } from '../sites/status/feature.ts'
 import { WEBHOOK } from '../sites/status/webhook/feature.ts'
 import { TRAFFIC } from '../sites/traffic/feature.ts'
 import { HISTORY } from '../sites/undo/feature.ts'
-import { mountAll, type ServicesOf, starterOf } from './half.ts'
+import { parseScopes } from '../types/scope-text.ts'
+import { mountAll, type ServicesOf, starterOf } from './feature-list.ts'
 import { RULE_KINDS } from './rule-kinds.ts'
 
 /** In the order of the OpenAPI document. */
@@ -115,4 +122,39 @@ async function startMonitoring(store: Store, services: SiteManagerServices) {
 /** Their fields of `/status` hide nothing: see `platform/http/visible-report.ts`. */
 export function mountSiteManager(services: SiteManagerServices, isEdge: boolean): MountedFeature[] {
   return mountAll(FEATURES, services, isEdge ? FOR_MEMBERS : [])
+}
+
+/** What the site manager does for the store. */
+export function siteManagerOffersOf({
+  rules,
+  certificates,
+}: Pick<SiteManagerServices, 'rules' | 'certificates'>): SiteManagerOffers {
+  return {
+    parseScopes: texts => parseScopes(RULE_KINDS, texts),
+    labelsOf: names => labelsOf(required(rules), names),
+    writeLabels: change => writeLabelChange(required(rules), change),
+    storeKeyId: () => storeKeyId(required(certificates).certificates),
+    sharedMachineKey: (name, id) => sharedMachineKey(required(certificates).certificates, name, id),
+    siteSecrets(method, args) {
+      const secrets = new SiteSecrets(required(certificates).certificates)
+      return Reflect.apply(secrets[method], secrets, args)
+    },
+  }
+}
+
+export function factsOf({
+  fleet,
+  configSync,
+  pools,
+}: Required<SiteManagerServices>): SiteManagerFacts {
+  return {
+    hasCompanion: (configSync?.tracker.status().state ?? 'none') !== 'none',
+    cgiSockets: pools === null ? [] : pools.cgiSockets(),
+    part: fleet.ownPart(),
+  }
+}
+
+function required<Service>(service: Service | null | undefined): Service {
+  if (!service) throw new Error('this needs the key-value state machine')
+  return service
 }

@@ -1,7 +1,6 @@
 /** The features of the store. `platform/feature.ts` says what a feature is. */
-
 import { z } from 'zod'
-import { KEY_FILE } from '../access/key-file/feature.ts'
+import { KEY_FILE, type KeyFileAgent, obtainKey } from '../access/key-file/feature.ts'
 import { OPERATORS } from '../access/operators/feature.ts'
 import { STRICT } from '../access/strict/feature.ts'
 import { TOKENS } from '../access/tokens/feature.ts'
@@ -22,18 +21,20 @@ import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import { createEngineHandler, MACHINES } from '../machines/feature.ts'
 import { mount } from '../platform/feature.ts'
 import type { MountedFeature } from '../platform/http/exchange.ts'
+import { addToKeyFile, ownKey, StoreKey } from '../platform/key-file.ts'
+import type { StoreOffers } from '../platform/offers.ts'
 import { reservedPrefixOf } from '../platform/settings/config.ts'
 import type { Agent } from '../server/feature.ts'
 import { OWN_ROUTES } from '../server/http/own-routes.ts'
 import type { HttpOptions } from '../server/http/server.ts'
-import { mountAll, type ServicesOf, starterOf } from './half.ts'
+import { mountAll, type ServicesOf, starterOf } from './feature-list.ts'
 
 /** In the order of the OpenAPI document. The site manager's routes follow these. */
 const FIRST = {
   keys: KEYS,
   keyVersions: KEY_VERSIONS,
   consul: CONSUL,
-  modules: MACHINES,
+  machines: MACHINES,
   cluster: CLUSTER,
   clusterName: CLUSTER_NAME,
   sqliteVersions: SQLITE_VERSIONS,
@@ -44,7 +45,7 @@ const FIRST = {
   siteManagerState: SITE_MANAGER_STATE,
   backup: BACKUP,
   backups: BACKUP_SCHEDULE,
-  edgeReads: MEMORY_READS,
+  memoryReads: MEMORY_READS,
   join: JOIN,
   joinTokens: JOIN_TOKENS,
   keyFile: KEY_FILE,
@@ -75,7 +76,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
   const excludedPrefix = reservedPrefixOf(agent.config)
   const edges = EDGES.start(agent)
   const backup = await start(BACKUP, undefined)
-  const modules = MACHINES.start(agent, hasTokens)
+  const machines = MACHINES.start(agent, hasTokens)
   const services = {
     tokens,
     edges,
@@ -83,9 +84,9 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
     keys: await start(KEYS, undefined),
     keyVersions: await start(KEY_VERSIONS, undefined),
     consul: null,
-    modules,
+    machines,
     strict: null,
-    edgeReads: await start(MEMORY_READS, { tokens: tokens.source, excludedPrefix }),
+    memoryReads: await start(MEMORY_READS, { tokens: tokens.source, excludedPrefix }),
     cluster: await start(CLUSTER, edges.registry.roster),
     sqliteVersions: SQLITE_VERSIONS.start(agent),
     join: await start(JOIN, edges.registry),
@@ -100,13 +101,13 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
     tracing: await start(TRACING, undefined),
   }
   const recorder = FIRST.recorder.start(agent, {
-    edgeCache: services.edgeReads,
+    edgeCache: services.memoryReads,
     problems: () => ({
       openings: services.insecurePeers,
       operators: services.operators.problems(),
       secrets: services.rotation?.problems(),
       backups: services.backups?.problems(),
-      machines: modules?.reports.problems(),
+      machines: machines?.reports.problems(),
       takeover: services.twoHosts?.detector?.problems(),
     }),
   })
@@ -120,13 +121,13 @@ export type Mounted = Required<
   >
 >
 
-export interface MountedSiteManager {
+interface MountedSiteManager {
   readonly features: readonly MountedFeature[]
   /** Documents a member's report, a part of which comes from the site manager. */
   readonly reportSchema?: z.ZodType
 }
 
-/** What the HTTP server gets of both halves. */
+/** What the HTTP server gets of the store's and the site manager's features. */
 export function mountStore(
   services: StoreServices,
   siteManager: MountedSiteManager,
@@ -147,4 +148,32 @@ export function mountStore(
     clientRequests: services.recorder?.requests ?? null,
     mayLead: () => services.recorder?.siteManagerState.mayLead ?? true,
   }
+}
+
+/** What the store does for the site manager. */
+export function storeOffersOf(
+  agent: KeyFileAgent,
+  { recorder, machines }: Required<StoreServices>,
+): StoreOffers {
+  return {
+    ...keyFileOffersOf(agent),
+    ownReport: after => recorder.report(after),
+    absences: () => recorder.absences,
+    machineStates: () => machines?.visitors.states(agent.node.status()) ?? null,
+  }
+}
+
+export function keyFileOffersOf(
+  agent: KeyFileAgent,
+): Pick<StoreOffers, 'ownKey' | 'addKey' | 'obtainKey'> {
+  const { keyFile } = agent.config.certificates
+  return {
+    ownKey: async () => (await ownKey(keyFile)).line(),
+    addKey: line => addToKeyFile(keyFile, new StoreKey(line)),
+    obtainKey: id => obtainKey(agent, id),
+  }
+}
+
+export function memoryReadsStateOf({ memoryReads }: StoreServices): string | null {
+  return memoryReads?.status().state ?? null
 }

@@ -154,7 +154,6 @@ async function get(context: Context, key: string, { stale, at }: ReadOptions): P
 }
 
 async function getPast(context: Context, key: string, at: Moment): Promise<void> {
-  // With the argument `'key'`, `fetchKeysAtMoment` reads this one key with its value.
   const [row] = await fetchKeysAtMoment(context, key, at, 'key')
   if (row === undefined)
     throw failure(`there was no key ${JSON.stringify(key)} at the time or index given with --at`)
@@ -276,7 +275,6 @@ async function remove(
     }),
   )
 
-  // As in `put`, null means that `cas` does not match, and a preview leaves it undefined.
   let written: Written | null | undefined
   if (!context.preview)
     written = await context.client.withKeys(key, keys => keys.delete(key, { cas, recurse }))

@@ -28,7 +28,6 @@ interface ExpiryTimer extends Expiry {
  */
 const SESSION_TTL_FACTOR = 2
 
-/** The timers of everything that can expire. */
 export class ExpiryTimers {
   #byName = new Map<string, ExpiryTimer>()
   /** No timer is due before this time. */

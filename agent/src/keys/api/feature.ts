@@ -16,7 +16,6 @@ export const KEYS: Feature<Watches> = {
   routes: [...KEY_ROUTES, WATCH_ROUTE, HISTORY_ROUTE],
   start(agent) {
     const { engine, node, clock, logger, quarantine } = agent
-    // `machine.changes` is the change feed, which holds the latest changes of keys in memory.
     if (engine.kind !== 'keys') return null
 
     const expirer = new Expirer({ node, feed: engine.changes, clock, logger })

@@ -23,7 +23,6 @@ import { type CurrentVersion, type KeyHistory, type KeyVersion, keyHistory } fro
 const VERSIONS_MAX = 20
 const ENTRIES_PER_STEP = 128
 
-/** Reads the key from this node's own data. `?since=` leaves out changes up to that log index. */
 const getHistory: Handler = async (api, exchange) => {
   const { key, query } = exchange.target
   if (key.length === 0) return refuse(400, 'BAD_KEY', 'the path must end with a key')
@@ -37,7 +36,6 @@ const getHistory: Handler = async (api, exchange) => {
   const problem = await consistencyProblem(api, { consistent: false, minIndex, maxStaleMs: null })
   if (problem !== null) return problemReply(problem, api.node.status())
 
-  // `row` is the key's stored value with its metadata, or null.
   const { row, applied } = await readStateMachine(api, { kind: 'get', key })
   const history: KeyHistory = {
     index: applied.index,
@@ -51,8 +49,6 @@ const getHistory: Handler = async (api, exchange) => {
 export const HISTORY_ROUTE: RouteOf<unknown> = route('GET /v1/history/{key}', {
   ...FOR_KEYS,
   name: 'history',
-  // The key is the rest of the path, slashes included. `operatorsOnly` refuses requests through a
-  // gateway, and `forPage` makes an exception for the web page.
   parameter: 'key-path',
   operatorsOnly: true,
   forPage: true,
@@ -93,7 +89,6 @@ function* findVersions(
 ): Work<KeyVersion[]> {
   const found: (Change & Pick<KeyVersion, 'index' | 'ttlMs'>)[] = []
   for (let after = since; after < upto;) {
-    // `feed.since` is the index up to which the feed has discarded its changes.
     const entries = feed.read(Math.max(after, feed.since), ENTRIES_PER_STEP) ?? []
     for (const { index, changes, lifetimes } of entries) {
       const change = changes.findLast(candidate => Buffer.compare(candidate.key, key) === 0)

@@ -1,12 +1,11 @@
 /**
  * Defines the routes `POST /key`, `GET /key/<key>` and `DELETE /key/<key>`, the store's simple JSON
  * interface. The routes below `/v1/kv/` do the same in Consul's format.
- *
- * In a route, `raw` is a handler that reads the body and builds the reply itself. `fast` says which
- * pipelined requests of one connection may run at the same time.
  */
 
+import { isUtf8 } from 'node:buffer'
 import { z } from 'zod'
+import { bufferOf } from '../../lib/os/buffers.ts'
 import { assert } from '../../lib/pure/assert.ts'
 import {
   bufferedBodyText,
@@ -44,7 +43,7 @@ import { READ_KEY, WRITE, WRITE_JSON } from '../../server/http/fast/pipelining.t
 import { proposeKeyWrite } from '../../server/http/key-writes.ts'
 import type { KvCommand } from '../../store/api/kv/command.ts'
 import type { KeyScope } from '../../store/api/kv/query.ts'
-import { pairText } from './pair-text.ts'
+import type { KvRow } from '../../store/api/kv/row.ts'
 import { pairsBodySchema, parsePairs } from './pairs.ts'
 
 const NOT_TEXT = refuse(
@@ -106,14 +105,12 @@ const getKey: Handler = async (api, exchange) => {
   // `maxStaleOf` returns a number, null without the parameter, or a refusal (an object) for an
   // invalid duration.
   if (maxStaleMs !== null && typeof maxStaleMs === 'object') return maxStaleMs
-  // `minIndex` is the header X-Raft-Min-Index: a log index that this node must have applied first.
   if (consistent || head.minIndex !== null || maxStaleMs !== null) {
     const problem = await awaitConsistency(api, {
       consistent,
       minIndex: head.minIndex,
       maxStaleMs,
     })
-    // The token may have been revoked while the request waited.
     const refused = problem ?? checkRead(exchange, target.key)
     if (refused !== null) return refused
   }
@@ -235,3 +232,35 @@ export const KEY_ROUTES: readonly RouteOf<unknown>[] = [
     raw: deleteKey,
   }),
 ]
+
+// Builds the response body of `GET /key/<key>`, such as `{"user1":"batman"}`. That is a very
+// frequent request, so short bodies are cached.
+
+/**
+ * Only texts up to this length are cached, so that a cached text needs less memory than the stored
+ * value (`KvRow`) to which it belongs.
+ */
+const CACHED_LENGTH_MAX = 512
+/**
+ * Caches the response text for each row (a key's stored value). That is safe, because a row never
+ * changes and belongs to one key. The text is freed when the state machine drops the row from its
+ * own cache.
+ */
+const texts = new WeakMap<KvRow, string>()
+
+/** Returns `{"<key>":"<value>"}`, or null if the value is not UTF-8. */
+function pairText(key: Uint8Array, row: KvRow | null): string | null {
+  if (row === null) return `{${quoted(key)}:""}`
+  const cached = texts.get(row)
+  if (cached !== undefined) return cached
+  if (!isUtf8(row.value)) return null
+  // The JSON is built as text, because in an object literal, the key `__proto__` would set the
+  // prototype.
+  const text = `{${quoted(key)}:${quoted(row.value)}}`
+  if (text.length <= CACHED_LENGTH_MAX) texts.set(row, text)
+  return text
+}
+
+function quoted(bytes: Uint8Array): string {
+  return JSON.stringify(bufferOf(bytes).toString('utf8'))
+}

@@ -111,8 +111,6 @@ function startStream(
   if (isRefusal(options)) return options
   const { prefix, since } = options
 
-  // `checkReservedKeys` protects the keys in which config sync stores nginx's files. `checkReadAny`
-  // requires the right to read at least one key with the prefix.
   const scopes = [{ kind: 'prefix', bytes: prefix }] as const
   const checkAccess = () =>
     checkReservedKeys(api, exchange, scopes) ?? checkReadAny(exchange, prefix)

@@ -212,7 +212,6 @@ const BLOCKED_MS_MAX = 60_000
 
 /** All watchers of one agent. A change wakes only the watchers of its prefix, once per event-loop tick. */
 export class Watches {
-  /** The number of clients that are watching now. */
   size = 0
   /** The number of clients that were dropped because they read too slowly. */
   dropped = 0

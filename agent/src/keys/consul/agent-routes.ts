@@ -2,13 +2,7 @@
  * Serves the routes of Consul's API that describe the cluster itself: status, agent, catalog and Raft configuration.
  * Consul's command line and client libraries call them, often when they connect. The Raft members appear as Consul
  * servers of one data center, without services. Any route of Consul's API that the agent does not implement gets 501.
- *
- * In the route declarations at the end of the file:
- * - `raw` is a handler that builds its reply itself.
- * - The permission `open` needs no token, and `token` accepts any token.
- * - `fast: ALONE` tells the agent's own HTTP server (server/http/fast/) not to pipeline the route's requests.
  */
-
 import { z } from 'zod'
 import { blockingRead } from '../../platform/http/blocking-query.ts'
 import { CONSUL_PATHS, DATACENTER } from '../../platform/http/consul-errors.ts'
@@ -19,12 +13,17 @@ import {
   withIndexHeaders,
 } from '../../platform/http/consul-reply.ts'
 import type { Api, Exchange, Handler } from '../../platform/http/exchange.ts'
-import { BLOCKING, jsonContent, query, READ_CONSISTENCY } from '../../platform/http/operation.ts'
+import {
+  BLOCKING,
+  jsonContent,
+  query,
+  READ_CONSISTENCY,
+  type ResponseDoc,
+} from '../../platform/http/operation.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../platform/http/reply.ts'
 import { fallback, type RouteOf, route } from '../../platform/http/route.ts'
 import { ALONE } from '../../server/http/fast/pipelining.ts'
 import type { MemberStatus, NodeStatus } from '../../store/api/node-api.ts'
-import { applyFilter, applyNodeFilters } from './filters.ts'
 import { parseReadOptions } from './read-options.ts'
 import { textErrorDoc } from './routes.ts'
 
@@ -72,7 +71,6 @@ const getAgentMembers: Handler = async (api, { target }) => {
   return jsonReply(node, { text: JSON.stringify(members) })
 }
 
-/** `GET /v1/catalog/datacenters` */
 const getDatacenters: Handler = async api =>
   jsonReply(api.node.status(), { text: JSON.stringify([DATACENTER]) })
 
@@ -84,7 +82,6 @@ const getServices: Handler = (api, exchange) =>
     return services.length === 0 ? {} : { consul: [] }
   })
 
-/** `GET /v1/catalog/nodes` */
 const getNodes: Handler = (api, exchange) =>
   catalogReply(api, exchange, ({ members }) => {
     const nodes = members.map(({ id, raftBind }) => {
@@ -174,7 +171,6 @@ async function catalogReply(
   const waiting = { target: NEVER_CHANGES, block, incoming: exchange.incoming }
   const answer = await blockingRead(api, waiting, async () => ({ index: CATALOG_INDEX }))
   const node = api.node.status()
-  // `blockingRead` returns null if too many requests are already waiting.
   if (answer === null) return textReply(TOO_MANY_WAITING, node)
   const reply = jsonReply(node, { text: JSON.stringify(contentOf(node)) })
   return withIndexHeaders(reply, node, { index: answer.index, applied: node.appliedIndex })
@@ -205,113 +201,88 @@ const NODE_META = query(
 )
 const TEXT_LIST = jsonContent(z.array(z.string()))
 const OBJECTS = jsonContent(z.array(z.looseObject({})))
+const OPEN = { permission: 'open', tag: 'consul', fast: ALONE } as const
+const WITH_TOKEN = { ...OPEN, permission: 'token' } as const
+
+function knownState(content: ReturnType<typeof jsonContent>): ResponseDoc {
+  return { description: 'The state that this node knows.', content }
+}
 
 export const AGENT_ROUTES: readonly RouteOf<unknown>[] = [
   route('GET /v1/status/leader', {
     name: 'status-leader',
-    permission: 'open',
-    tag: 'consul',
+    ...OPEN,
     summary: "The leader's Raft address; an empty string while no leader is known.",
-    responses: {
-      200: { description: 'The state that this node knows.', content: jsonContent(z.string()) },
-    },
+    responses: { 200: knownState(jsonContent(z.string())) },
     examples: [{ name: 'the leader', status: 200 }],
-    fast: ALONE,
     raw: getStatusLeader,
   }),
   route('GET /v1/status/peers', {
     name: 'status-peers',
-    permission: 'open',
-    tag: 'consul',
+    ...OPEN,
     summary: 'The Raft addresses of all members.',
-    responses: { 200: { description: 'The state that this node knows.', content: TEXT_LIST } },
+    responses: { 200: knownState(TEXT_LIST) },
     examples: [{ name: 'the members', status: 200 }],
-    fast: ALONE,
     raw: getStatusPeers,
   }),
   route('GET /v1/agent/self', {
     name: 'agent-self',
-    permission: 'token',
-    tag: 'consul',
+    ...WITH_TOKEN,
     summary: "The fields that Consul's clients read when they connect.",
     responses: {
-      200: {
-        description: 'The state that this node knows.',
-        content: jsonContent(z.looseObject({ Config: z.looseObject({ NodeName: z.string() }) })),
-      },
+      200: knownState(
+        jsonContent(z.looseObject({ Config: z.looseObject({ NodeName: z.string() }) })),
+      ),
     },
     examples: [{ name: 'this node', status: 200 }],
-    fast: ALONE,
     raw: getAgentSelf,
   }),
   route('GET /v1/agent/members', {
     name: 'agent-members',
-    permission: 'token',
-    tag: 'consul',
+    ...WITH_TOKEN,
     summary: 'The members, as `consul members` shows them.',
     parameters: [FILTER],
-    responses: {
-      200: { description: 'The state that this node knows.', content: OBJECTS },
-      400: BAD_FILTER,
-    },
+    responses: { 200: knownState(OBJECTS), 400: BAD_FILTER },
     examples: [{ name: 'agentMembers', status: 200 }],
-    fast: ALONE,
     raw: getAgentMembers,
   }),
   route('GET /v1/catalog/datacenters', {
     name: 'datacenters',
-    permission: 'open',
-    tag: 'consul',
+    ...OPEN,
     summary: 'The names of the data centers: always `dc1`.',
-    responses: { 200: { description: 'The state that this node knows.', content: TEXT_LIST } },
+    responses: { 200: knownState(TEXT_LIST) },
     examples: [{ name: 'datacenters', status: 200 }],
-    fast: ALONE,
     raw: getDatacenters,
   }),
   route('GET /v1/catalog/services', {
     name: 'catalog',
-    permission: 'token',
-    tag: 'consul',
+    ...WITH_TOKEN,
     summary: 'A catalog without services.',
     parameters: [...BLOCKING, ...READ_CONSISTENCY, FILTER, NODE_META],
     responses: {
       400: BAD_FILTER,
-      200: {
-        description: 'The state that this node knows.',
-        content: jsonContent(z.looseObject({ consul: z.array(z.string()).optional() })),
-      },
+      200: knownState(jsonContent(z.looseObject({ consul: z.array(z.string()).optional() }))),
     },
     examples: [{ name: 'services', status: 200 }],
-    fast: ALONE,
     raw: getServices,
   }),
   route('GET /v1/catalog/nodes', {
     name: 'catalog',
-    permission: 'token',
-    tag: 'consul',
+    ...WITH_TOKEN,
     summary: 'The members, as nodes of a catalog.',
     parameters: [...BLOCKING, ...READ_CONSISTENCY, FILTER, NODE_META],
-    responses: {
-      200: { description: 'The state that this node knows.', content: OBJECTS },
-      400: BAD_FILTER,
-    },
+    responses: { 200: knownState(OBJECTS), 400: BAD_FILTER },
     examples: [{ name: 'nodes', status: 200 }],
-    fast: ALONE,
     raw: getNodes,
   }),
   route('GET /v1/operator/raft/configuration', {
     name: 'raft-configuration',
-    permission: 'token',
-    tag: 'consul',
+    ...WITH_TOKEN,
     summary: 'The members, as `consul operator raft list-peers` shows them.',
     responses: {
-      200: {
-        description: 'The state that this node knows.',
-        content: jsonContent(z.looseObject({ Servers: z.array(z.looseObject({})) })),
-      },
+      200: knownState(jsonContent(z.looseObject({ Servers: z.array(z.looseObject({})) }))),
     },
     examples: [{ name: 'raftConfiguration', status: 200 }],
-    fast: ALONE,
     raw: getRaftConfiguration,
   }),
   fallback(CONSUL_PATHS, {
@@ -321,3 +292,46 @@ export const AGENT_ROUTES: readonly RouteOf<unknown>[] = [
     raw: getUnsupported,
   }),
 ]
+
+// Applies Consul's query parameters `filter` and `node-meta` to the lists of members, nodes and
+// services that `agent-routes.ts` returns.
+
+/** Matches `Node == "node1"` or `Node != node1`. */
+const COMPARISON = /^\s*([A-Za-z]+)\s*(==|!=)\s*(?:"([^"\\]*)"|`([^`]*)`|([A-Za-z0-9_]+))\s*$/
+
+/**
+ * Returns the items that `?filter=` selects. Only a comparison of one text field is supported. Other filters are
+ * refused, because a client would mistake an unfiltered list for the result of its filter.
+ */
+function applyFilter(
+  items: readonly object[],
+  query: ReadonlyMap<string, string>,
+): readonly object[] | Refusal {
+  const filter = query.get('filter')
+  if (!filter) return items
+
+  // The value may be in double quotes, in backticks or bare, so one of three groups has it.
+  const [, field = '', operator, ...texts] = COMPARISON.exec(filter) ?? []
+  const operand = texts.find(text => text !== undefined)
+  const values = items.map(item => new Map<string, unknown>(Object.entries(item)).get(field))
+  const isTextField = values.length > 0 && values.every(value => typeof value === 'string')
+  if (operand === undefined || !isTextField) {
+    const detail = 'Invalid filter: only a single comparison is supported, such as Node == "node1"'
+    return refuse(400, 'NOT_SUPPORTED', detail)
+  }
+
+  const selectsEqual = operator === '=='
+  return items.filter((_, position) => (values[position] === operand) === selectsEqual)
+}
+
+/**
+ * Like `applyFilter`, for nodes and services, which `?node-meta=` filters too. No node here has
+ * metadata, so the result is empty if `?node-meta=` is given.
+ */
+function applyNodeFilters(
+  items: readonly object[],
+  query: ReadonlyMap<string, string>,
+): readonly object[] | Refusal {
+  const selected = applyFilter(items, query)
+  return isRefusal(selected) || !query.get('node-meta') ? selected : []
+}

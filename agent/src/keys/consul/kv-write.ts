@@ -2,9 +2,6 @@
  * Implements `PUT` and `DELETE /v1/kv/<key>` of Consul's API. Each request becomes one operation of a transaction: a
  * set or delete, a compare-and-set (`?cas=`, `If-Match`, `If-None-Match`), or a lock or unlock by a session. This file
  * also exports `proposeCommand` for `txn.ts` and `sessions.ts`.
- *
- * A key's modify index is the log index of its last change, and also its ETag. A session is a
- * client's lease for locking keys.
  */
 
 import { finishInTurns } from '../../lib/os/turns.ts'
@@ -15,7 +12,11 @@ import { failedWriteReply, jsonReply, textReply } from '../../platform/http/cons
 import { type Api, bodyLimits, type Exchange, type Handler } from '../../platform/http/exchange.ts'
 import type { Head } from '../../platform/http/head.ts'
 import { checkOperations } from '../../platform/http/permissions.ts'
-import { consistencyProblem, readStateMachine } from '../../platform/http/read-write.ts'
+import {
+  consistencyProblem,
+  LINEARIZABLE,
+  readStateMachine,
+} from '../../platform/http/read-write.ts'
 import { isRefusal, quote, type Refusal, type Reply, refuse } from '../../platform/http/reply.ts'
 import { proposeKeyWrite } from '../../server/http/key-writes.ts'
 import { type Precondition, preconditionOf } from '../../server/http/preconditions.ts'
@@ -49,8 +50,6 @@ export async function proposeCommand(
   requested?: Uint8Array,
 ): Promise<WriteResult> {
   const outcome = await proposeKeyWrite(api, exchange, command, requested)
-  // The entry was applied, and the state machine has run the command. `value` is its encoded
-  // result.
   if (outcome.kind === 'applied' && outcome.result.kind === 'done') {
     const { value } = outcome.result
     const answer = value === null ? NO_ROWS : await finishInTurns(decodeOutcomeInSteps(value))
@@ -187,7 +186,6 @@ export const putKv: Handler = async (api, exchange) => {
   if (isRefusal(put)) return put
 
   const limits = bodyLimits(api)
-  // A request is buffered if the agent's own HTTP server (server/http/fast/) has already read its whole body.
   const body = isBuffered(incoming)
     ? bufferedBody(incoming, limits)
     : await readBody(incoming, limits)
@@ -256,8 +254,6 @@ async function readThenCompareAndSet(
   }
   return textReply(CONDITION_FAILED, api.node.status())
 }
-
-const LINEARIZABLE = { consistent: true, minIndex: null, maxStaleMs: null }
 
 const TOO_MANY_KEYS = {
   status: 413,

@@ -32,7 +32,6 @@ export function parseReadOptions({ target, head }: Exchange): ReadOptions | Refu
   const { query } = target
   const maxStaleMs = maxStaleOf(query)
 
-  // For an invalid duration, `maxStaleOf` returns a refusal, which is an object.
   if (maxStaleMs !== null && typeof maxStaleMs === 'object') return maxStaleMs
   const stale = query.has('stale') || maxStaleMs !== null
   if (stale && query.has('consistent')) {

@@ -2,10 +2,6 @@
  * Declares the routes of Consul's API for keys, `/v1/kv`, `/v1/txn` and `/v1/snapshot`, with their OpenAPI
  * documentation and examples. The handlers are in `kv-read.ts`, `kv-write.ts`, `txn.ts` and `snapshot.ts`. `fast` says
  * how the agent's own HTTP server (server/http/fast/) may pipeline a route's requests.
- *
- * `raw` is a handler that builds its reply itself. With `FOR_KEYS`, the handler checks the caller's rights key by key.
- * `forPage` lets the web page call a route. `parameter: 'key-path'` makes `{key}` match the rest of the path, slashes
- * included.
  */
 import { z } from 'zod'
 import {
@@ -25,8 +21,7 @@ import {
 } from '../../platform/http/operation.ts'
 import { FOR_KEYS, type RouteOf, route } from '../../platform/http/route.ts'
 import { ALONE, READ_KV, WRITE, WRITE_VALUE } from '../../server/http/fast/pipelining.ts'
-import { PAGE_NAMES_MAX } from './key-pages.ts'
-import { getKv } from './kv-read.ts'
+import { getKv, PAGE_NAMES_MAX } from './kv-read.ts'
 import { deleteKv, putKv } from './kv-write.ts'
 import { getSnapshot } from './snapshot.ts'
 import { BASE64_PATTERN, flagsSchema, putTxn, transactionBody } from './txn.ts'
@@ -76,14 +71,17 @@ const WRITE_ERRORS = {
 }
 
 const TRUE_OR_FALSE = jsonContent(z.boolean())
+const KV_ROUTE = {
+  ...FOR_KEYS,
+  name: 'kv',
+  parameter: 'key-path',
+  forPage: true,
+  tag: 'consul',
+} as const
 
 export const KV_ROUTES: readonly RouteOf<unknown>[] = [
   route('PUT /v1/kv/{key}', {
-    ...FOR_KEYS,
-    name: 'kv',
-    parameter: 'key-path',
-    forPage: true,
-    tag: 'consul',
+    ...KV_ROUTE,
     summary: 'Set a key to the bytes of the body.',
     parameters: [
       KEY,
@@ -137,11 +135,7 @@ export const KV_ROUTES: readonly RouteOf<unknown>[] = [
     raw: putKv,
   }),
   route('GET /v1/kv/{key}', {
-    ...FOR_KEYS,
-    name: 'kv',
-    parameter: 'key-path',
-    forPage: true,
-    tag: 'consul',
+    ...KV_ROUTE,
     summary: 'Read a key, or all keys with a prefix.',
     parameters: [
       KEY,
@@ -200,11 +194,7 @@ export const KV_ROUTES: readonly RouteOf<unknown>[] = [
     raw: getKv,
   }),
   route('DELETE /v1/kv/{key}', {
-    ...FOR_KEYS,
-    name: 'kv',
-    parameter: 'key-path',
-    forPage: true,
-    tag: 'consul',
+    ...KV_ROUTE,
     summary: 'Delete a key, or all keys with a prefix.',
     parameters: [
       KEY,

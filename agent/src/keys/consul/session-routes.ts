@@ -1,11 +1,6 @@
 /**
  * Declares the routes below `/v1/session` of Consul's API, with their OpenAPI documentation and examples. A session
  * lets a client lock keys; when it is destroyed or expires, its locks are released. The handlers are in `sessions.ts`.
- * `fast: ALONE` tells the agent's own HTTP server (server/http/fast/) not to pipeline a route's requests.
- *
- * `raw` is a handler that builds its reply itself. With `FOR_KEYS`, the handler checks the caller's
- * rights. `BLOCKING`, `READ_CONSISTENCY`, `IDEMPOTENCY` and `PREFER` document the query parameters
- * and headers that many routes share.
  */
 
 import { z } from 'zod'
@@ -60,12 +55,12 @@ const session = z
   })
   .meta({ id: 'Session' })
 const SESSIONS = jsonContent(z.array(session))
+const SESSION_ROUTE = { ...FOR_KEYS, tag: 'consul', fast: ALONE } as const
 
 export const SESSION_ROUTES: readonly RouteOf<unknown>[] = [
   route('PUT /v1/session/create', {
-    ...FOR_KEYS,
+    ...SESSION_ROUTE,
     name: 'session-create',
-    tag: 'consul',
     summary: 'Create a session, which can lock keys.',
     parameters: [IDEMPOTENCY, PREFER],
     body: { type: JSON_TYPE, schema: sessionBody, required: false },
@@ -84,14 +79,12 @@ export const SESSION_ROUTES: readonly RouteOf<unknown>[] = [
       },
       { name: 'a TTL that is too short', body: { TTL: '1s' }, status: 500 },
     ],
-    fast: ALONE,
     raw: createSession,
   }),
   route('PUT /v1/session/renew/{id}', {
-    ...FOR_KEYS,
+    ...SESSION_ROUTE,
     name: 'session-renew',
     parameter: 'id',
-    tag: 'consul',
     summary: 'Renew a session: its TTL starts again.',
     parameters: [ID, IDEMPOTENCY, PREFER],
     responses: {
@@ -102,14 +95,12 @@ export const SESSION_ROUTES: readonly RouteOf<unknown>[] = [
     examples: [
       { name: 'an unknown session', target: `/v1/session/renew/${UNKNOWN_ID}`, status: 404 },
     ],
-    fast: ALONE,
     raw: renewSession,
   }),
   route('PUT /v1/session/destroy/{id}', {
-    ...FOR_KEYS,
+    ...SESSION_ROUTE,
     name: 'session-destroy',
     parameter: 'id',
-    tag: 'consul',
     summary: 'End a session and release its locks. Succeeds even if the session does not exist.',
     parameters: [ID, IDEMPOTENCY, PREFER],
     responses: {
@@ -122,14 +113,12 @@ export const SESSION_ROUTES: readonly RouteOf<unknown>[] = [
     examples: [
       { name: 'an unknown session', target: `/v1/session/destroy/${UNKNOWN_ID}`, status: 200 },
     ],
-    fast: ALONE,
     raw: destroySession,
   }),
   route('GET /v1/session/info/{id}', {
-    ...FOR_KEYS,
+    ...SESSION_ROUTE,
     name: 'session-info',
     parameter: 'id',
-    tag: 'consul',
     summary: 'Read a session.',
     parameters: [ID, ...BLOCKING, ...READ_CONSISTENCY],
     responses: {
@@ -139,14 +128,12 @@ export const SESSION_ROUTES: readonly RouteOf<unknown>[] = [
     examples: [
       { name: 'an unknown session', target: `/v1/session/info/${UNKNOWN_ID}`, status: 200 },
     ],
-    fast: ALONE,
     raw: getSession,
   }),
   route('GET /v1/session/node/{node}', {
-    ...FOR_KEYS,
+    ...SESSION_ROUTE,
     name: 'session-node',
     parameter: 'id',
-    tag: 'consul',
     summary: 'List the sessions of a node.',
     parameters: [
       inPath(
@@ -161,13 +148,11 @@ export const SESSION_ROUTES: readonly RouteOf<unknown>[] = [
       ...ERRORS,
     },
     examples: [{ name: 'sessions of this agent', target: '/v1/session/node/node0', status: 200 }],
-    fast: ALONE,
     raw: listNodeSessions,
   }),
   route('GET /v1/session/list', {
-    ...FOR_KEYS,
+    ...SESSION_ROUTE,
     name: 'session-list',
-    tag: 'consul',
     summary: 'List all sessions.',
     parameters: [...BLOCKING, ...READ_CONSISTENCY],
     responses: {
@@ -175,7 +160,6 @@ export const SESSION_ROUTES: readonly RouteOf<unknown>[] = [
       ...ERRORS,
     },
     examples: [{ name: 'all sessions', status: 200 }],
-    fast: ALONE,
     raw: listSessions,
   }),
 ]

@@ -207,7 +207,6 @@ const ID = /^[!-~]{1,64}$/
  */
 export const createSession: Handler = async (api, exchange) => {
   const { incoming, head } = exchange
-  // `checkSessionUse` requires the right to write at least one key, because locking is a write.
   const refusal = checkBodyEncoding(head) ?? checkSessionUse(exchange)
   if (refusal !== null) return refusal
   const body = await readBodyText(incoming, bodyLimits(api))
@@ -300,11 +299,9 @@ export const getSession: Handler = (api, exchange) => {
   return readSessions(api, exchange, { id, matches: () => true })
 }
 
-/** `GET /v1/session/list` */
 export const listSessions: Handler = (api, exchange) =>
   readSessions(api, exchange, { id: null, matches: () => true })
 
-/** `GET /v1/session/node/<node>` */
 export const listNodeSessions: Handler = (api, exchange) => {
   const node = Buffer.from(exchange.target.key).toString('utf8')
   if (node === '') return Promise.resolve(refuse(400, 'MISSING_NODE', 'Missing node name'))

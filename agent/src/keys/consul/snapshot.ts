@@ -9,6 +9,7 @@
  * Sessions are left out: they end with the cluster that created them, and so do their locks.
  */
 import { createHash } from 'node:crypto'
+import { buffer } from 'node:stream/consumers'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
 import { bufferOf } from '../../lib/os/buffers.ts'
@@ -32,16 +33,12 @@ const TOO_LARGE = {
 export const getSnapshot: Handler = async (api, exchange) => {
   const options = parseReadOptions(exchange)
   if (isRefusal(options)) return options
-  // The caller must be allowed to read every key, also the reserved ones in which config sync
-  // stores nginx's files.
   const denied =
     checkReservedKeys(api, exchange, [ALL_KEYS]) ?? checkReadAll(exchange, ALL_KEYS.bytes)
   if (denied !== null) return denied
 
   const problem = await consistencyProblem(api, options)
   if (problem !== null) return textReply(problem, api.node.status())
-  // `rows` are the keys with their values, or null if they are too large for one result. `applied`
-  // is this node's last applied log entry.
   const { rows, applied } = await readStateMachine(api, { kind: 'rows', scope: ALL_KEYS })
   const node = api.node.status()
   if (rows === null) return textReply(TOO_LARGE, node)
@@ -58,7 +55,7 @@ export const getSnapshot: Handler = async (api, exchange) => {
     Size: state.length,
   }
 
-  const body = await promisify(gzip)(buildTarArchive(Buffer.from(JSON.stringify(meta)), state))
+  const body = await promisify(gzip)(await tarArchive(Buffer.from(JSON.stringify(meta)), state))
   const reply = withIndexHeaders(jsonReply(node, { text: '' }), node, {
     index: applied.index,
     applied: applied.index,
@@ -120,38 +117,14 @@ function packNumber(value: number | bigint): Buffer {
   return bytes
 }
 
-const BLOCK = 512
-/** The offsets of the fields in a tar header. */
-const OFFSET = { name: 0, mode: 100, time: 136, checksum: 148, magic: 257 }
-
-function buildTarArchive(meta: Buffer, state: Buffer): Buffer {
-  const sums = Object.entries({ 'meta.json': meta, 'state.bin': state })
+async function tarArchive(meta: Buffer, state: Buffer): Promise<Buffer> {
+  const files = Object.entries({ 'meta.json': meta, 'state.bin': state })
+  const sums = files
     .map(([name, bytes]) => `${createHash('sha256').update(bytes).digest('hex')}  ${name}\n`)
     .join('')
-  return Buffer.concat([
-    ...tarFile('meta.json', meta),
-    ...tarFile('state.bin', state),
-    ...tarFile('SHA256SUMS', Buffer.from(sums)),
-    Buffer.alloc(2 * BLOCK),
-  ])
-}
-
-/** Returns one file of a tar archive (ustar): its header, its content and the padding. */
-function tarFile(name: string, content: Buffer): Buffer[] {
-  const head = Buffer.alloc(BLOCK)
-  const octal = (value: number, digits: number) => `${value.toString(8).padStart(digits, '0')}\0`
-  head.write(name, OFFSET.name)
-  // The mode, user id, group id and size are adjacent fields.
-  head.write(
-    `${octal(0o600, 7)}${octal(0, 7)}${octal(0, 7)}${octal(content.length, 11)}`,
-    OFFSET.mode,
-  )
-  head.write(octal(Math.floor(Date.now() / 1000), 11), OFFSET.time)
-  // The checksum counts its own field as spaces. The type 0 after it means a regular file.
-  head.write(`${' '.repeat(8)}0`, OFFSET.checksum)
-  head.write('ustar\x0000', OFFSET.magic)
-
-  const sum = head.reduce((total, byte) => total + byte, 0)
-  head.write(`${octal(sum, 6)} `, OFFSET.checksum)
-  return [head, content, Buffer.alloc((BLOCK - (content.length % BLOCK)) % BLOCK)]
+  files.push(['SHA256SUMS', Buffer.from(sums)])
+  const archive = (await import('tar-stream')).default.pack()
+  for (const [name, bytes] of files) archive.entry({ name, mode: 0o600 }, bytes)
+  archive.finalize()
+  return buffer(archive)
 }

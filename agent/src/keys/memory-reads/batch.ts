@@ -21,7 +21,7 @@ import type { CacheSource, EntryChange } from './source.ts'
  * the one in njs/src/memory-reads/shared-dict.ts.
  */
 export const CACHE_FORMAT = 4
-/** The format version for a copy of only some keys (see read-keys.ts). */
+/** The format version for a copy of only some keys (see overflow.ts). */
 export const PARTIAL_FORMAT = 5
 
 /** The fields that are the same in all batches that one `CacheFiller` (filler.ts) sends. */

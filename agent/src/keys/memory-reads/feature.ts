@@ -61,7 +61,6 @@ export const MEMORY_READS: Feature<MemoryReads, Needs> = {
       engine,
       quarantine,
     } = agent
-    // Only the built-in key-value engine (`keys`) can be copied.
     if (engine.kind !== 'keys' || socket === null) return null
     const filler = createCacheFiller({
       ...agent,

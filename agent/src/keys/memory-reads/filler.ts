@@ -5,9 +5,6 @@
  * The filler posts batches (batch.ts): a full copy of all keys, then deltas with the changes of new
  * log entries, and empty deltas as heartbeats. If nginx refuses a batch with 409, it sends its
  * watermark, which says up to which log index its copy is complete.
- *
- * Here, a row is the value and metadata of one key. A node is quarantined if its data differs from
- * that of the majority.
  */
 import { randomUUID } from 'node:crypto'
 import type { Clock } from '../../lib/os/clock.ts'
@@ -163,7 +160,6 @@ export class CacheFiller {
     await this.stop()
     this.#overflow = null
     const last = this.#options.source.lastApplied()
-    // A `reset` empties the copy.
     const isCleared = await this.#send({ kind: 'reset', copy: randomUUID(), from: last, to: last })
     if (!isCleared) {
       this.#options.logger.error(

@@ -16,7 +16,6 @@ export const KEY_VERSIONS: Feature<object> = {
   routes: VERSION_ROUTES,
   start(agent) {
     const { engine, clock, logger } = agent
-    // The feature runs only with the key-value engine.
     if (engine.kind !== 'keys') return null
 
     let isBusy = false
@@ -50,8 +49,6 @@ async function trimOldVersions({ node, clock, stopping }: Agent): Promise<void> 
     const { role, ready } = node.status()
     if (role !== 'leader' || !ready || stopping.aborted) return
     const { prefixes } = await query(node, { kind: 'versioned-prefixes' })
-    // To trim a prefix is to remove its old versions. `trimDueMs` is the time at which that is next
-    // due.
     const due = prefixes.find(({ trimDueMs }) => trimDueMs !== null && trimDueMs <= nowMs)
 
     // If the clock was set back, a trim might remove nothing, and the loop would not end.

@@ -1,10 +1,7 @@
 /**
  * Declares the routes below `/v1/versions`, which keep, read and roll back earlier versions of
- * keys. The handlers are in `prefixes.ts` and `past.ts`. Every read shows all acknowledged writes,
+ * keys. The handlers are in `handlers.ts`. Every read shows all acknowledged writes,
  * so it needs a leader.
- *
- * A "moment" is a point in the past, given as a log index or a time. The handlers ignore their
- * first argument (`_none`), because this feature has no service object.
  */
 import { z } from 'zod'
 import { IDEMPOTENCY, index, inPath, query, WRITE_PROBLEMS } from '../../platform/http/operation.ts'
@@ -21,21 +18,18 @@ import {
   versionPage,
 } from './api-types.ts'
 import {
+  disableVersions,
+  enableVersions,
+  listPrefixes,
   PAGE_VERSIONS,
   previewRollback,
   readChanges,
   readKeysAtMoment,
   readVersions,
   rollBack,
-} from './past.ts'
-import { disableVersions, enableVersions, listPrefixes } from './prefixes.ts'
+} from './handlers.ts'
 
-/**
- * With `FOR_KEYS`, the handler checks the caller's rights key by key. `barrier` first waits until
- * this node has applied every acknowledged write. `forPage` lets the web page call the route.
- */
 const READ_ROUTE = { ...FOR_KEYS, barrier: true, forPage: true, tag: 'keys' } as const
-/** The routes that turn versions on and off. `needsKeys` requires the key-value engine. */
 const SETTING_ROUTE = {
   ...FOR_ADMINS,
   needsKeys: true,

@@ -2,6 +2,9 @@
  * Shorter paths through `net.Socket` for the unix sockets of nginx, which carry one small request at a time. Node allocates
  * 64 KiB and an ArrayBuffer for each read, and a request object and a callback for each write.
  *
+ * With plain sockets the agent needs 10 % more CPU time for a local read (40.1 instead of 36.5 µs), and 3 to 6 % more for a
+ * write (Node 26, one node behind nginx, 64 connections).
+ *
  * They use fields that Node does not document. So `verifyDirectIo` first tries them on a connection of its own. Unless they
  * behave as expected there, all sockets work as usual.
  */

@@ -1,5 +1,4 @@
 /** What travels on the channel between the store and the site manager. Both run the same build, so it may change freely. */
-
 import type { AgentAddress, AgentRequest, AgentResponse } from '../../platform/agent-client.ts'
 import type { Tree, TreeResult } from '../../platform/gather/tree.ts'
 import type { Exchange, Target } from '../../platform/http/exchange.ts'
@@ -14,6 +13,9 @@ import type { WatchTarget } from '../../store/api/kv/change.ts'
 import type { KvAnswer } from '../../store/api/kv/query.ts'
 import type { Host, NodeStatus, WriteOutcome } from '../../store/api/node-api.ts'
 import type { Origin } from '../../types/changes.ts'
+
+/** An agent exits this long after its signal, even if stopping hangs. Its site manager must not end by itself before that. */
+export const STOP_TIMEOUT_MS = 1_800
 
 /** The preface of every message of the store. An optional field is missing unless it has changed. */
 export interface StoreCopy {

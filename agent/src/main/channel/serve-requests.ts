@@ -84,7 +84,10 @@ function exchangeOf(api: Api, request: PassedRequest, socket: Socket): Exchange 
   const { method, url, headers, body, head, sender } = request
   const route = api.routes.all.find(({ path }) => String(path) === request.route)
   const endpoint = route?.anyMethod ?? route?.endpoints.get(method)
-  assert(route !== undefined && endpoint !== undefined, 'both halves have the same routes')
+  assert(
+    route !== undefined && endpoint !== undefined,
+    'the store and the site manager have the same routes',
+  )
   const line = { method, target: url, hasHop: false }
   const incoming = Object.assign(new BufferedRequest(socket, line, body), { headers })
   const agent = sender.peer ?? sender.host?.proof.node

@@ -1,6 +1,6 @@
 /**
  * The site manager of a member, as a child process: starts it, starts it again after it has failed, and stands in for it in the
- * store. interface.ts has the overview.
+ * store. server/site-manager/interface.ts has the overview.
  *
  *     starting ─► running ◄─► stalled ─► down ─► running …
  */
@@ -19,18 +19,16 @@ import { visibleStatus } from '../../platform/http/visible-report.ts'
 import type { StoreOffers } from '../../platform/offers.ts'
 import type { Agent } from '../../server/feature.ts'
 import { SiteManagerAway } from '../../server/site-manager/away.ts'
-import { startHandovers } from '../../server/site-manager/handover.ts'
 import type {
   SiteManager,
   SiteManagerFacts,
   SiteManagerState,
   Store,
 } from '../../server/site-manager/interface.ts'
-import { SiteManagerWatch } from '../../server/site-manager/watch.ts'
-import { CopySender } from './copy-sender.ts'
+import { SiteManagerWatch, startHandovers } from '../../server/site-manager/watch.ts'
 import { RequestPasser, type SiteManagerRoute } from './pass-requests.ts'
 import type { SiteManagerEnd, SiteManagerReport, StoreEnd } from './protocol.ts'
-import { storeCalls } from './store-end.ts'
+import { CopySender, storeCalls } from './store-end.ts'
 
 /** What the build knows of the site manager, so that the store can admit requests for it while it is away. */
 export interface SiteManagerOutline {
@@ -83,7 +81,7 @@ export class SiteManagerChild implements SiteManager {
 
   facts(): SiteManagerFacts | null {
     const facts = (this.#report.get('facts') as SiteManagerFacts | undefined) ?? null
-    // Modules do not start until the sockets are known.
+    // Deployed machines do not start until the sockets are known.
     if (facts?.cgiSockets === null) this.#askForReport()
     return facts
   }

@@ -7,7 +7,7 @@ Runs the sites of a fleet of nginx gateways from one replicated store. Example:
   raft-nginx site set shop.example --to 10.0.0.8:80
 
 Set up:
-  dev          develop a module on this host, or try a cluster of agents
+  dev          develop a machine on this host, or try a cluster of agents
   init, join   start a cluster on this host, or add this host to one
   backups      schedule encrypted backups
 Change:

@@ -1,6 +1,6 @@
 /**
- * Implements `machine export --at`. It replays a backup as a restore does, and builds the file from the module's records as a node does.
- * The module's code is never loaded.
+ * Implements `machine export --at`. It replays a backup as a restore does, and builds the file from the machine's records as a node does.
+ * The machine's code is never loaded.
  */
 import { chmodSync, constants, copyFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -1,5 +1,5 @@
 /**
- * The frequent commands start with only their own section of commands.ts. Loading all commands and building their schemas
+ * The frequent commands start with only their own section of program.ts. Loading all commands and building their schemas
  * would take longer than most of them run.
  */
 

@@ -9,7 +9,7 @@
  *     feed/     the log on its way down, and how an edge chooses its parent               edge-feed.ts
  *     node/     an edge's data on disk, behind the same interface as a member's node      edge-node.ts
  *
- * A voter runs `links/` and the sending half of `feed/` (`main/member-tree.ts`). This file puts a whole edge together, and
+ * A voter runs `links/` and the sending half of `feed/` (`main/member.ts`). This file puts a whole edge together, and
  * `main/edge.ts` adds the HTTP server and the features. It keeps no state outside its parts, so one process can run many.
  *
  * Features run on an edge as on a member, and ask all gateways through `platform/gather`. They tell the two apart where trust

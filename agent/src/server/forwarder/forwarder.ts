@@ -15,7 +15,6 @@
  * closes nginx's connection: nginx treats the outcome as unknown. Only if no byte has left does the forwarder answer 421,
  * on which nginx asks again who leads.
  */
-
 import { createServer, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { useDirectIo, verifyDirectIo, writeAtOnce } from '../../lib/os/direct-io.ts'
@@ -29,21 +28,20 @@ import {
   waitUntilEmpty,
 } from '../../lib/os/sockets.ts'
 import { NODE_ID } from '../../lib/pure/node-id.ts'
-import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
-import { indexOfResponse, withNotedHeader } from './noted-response.ts'
+import { type AcknowledgedWrites, NOTED_HEADER } from '../../platform/acknowledged-writes.ts'
 import { parseRequestHead, RequestFraming, type RequestHead } from './request-framing.ts'
 
 /**
  * Opens a stream to a node's agent.
  * @param onOpen called once, at once or later; null: the node cannot be reached, and nothing was sent
  */
-export type OpenStream = (nodeId: string, onOpen: (stream: AgentStream | null) => void) => void
+type OpenStream = (nodeId: string, onOpen: (stream: AgentStream | null) => void) => void
 
 /**
  * A stream to the agent of another node: `PeerStream` in peers/stream.ts, or a whole connection to an agent of an older
  * version. `isRetired`: its connection is being replaced, so no new request may use it. Emits 'retire' when that begins.
  */
-export type AgentStream = Duplex & { readonly isRetired?: boolean }
+type AgentStream = Duplex & { readonly isRetired?: boolean }
 
 /** In `X-Raft-To`, if nginx has only seen the heartbeat file `forwards`. */
 const ANY_LEADER = '*'
@@ -263,7 +261,7 @@ function isUsable(stream: AgentStream | null): boolean {
 /** 'close' follows every 'error' and is handled. */
 function ignoreError(): void {}
 
-export interface ForwarderOptions {
+interface ForwarderOptions {
   /** path of the unix socket on which nginx connects */
   readonly path: string
   /** permissions of the socket */
@@ -311,4 +309,22 @@ export async function startForwarder(options: ForwarderOptions): Promise<Forward
       for (const connection of open) connection.destroy()
     },
   }
+}
+
+// Adds the header by which nginx knows that the agent has noted the log index of a forwarded write. Pure.
+
+const STATUS_LINE = 'HTTP/1.1 200 OK\r\n'
+const NOTED_START = Buffer.from(`${STATUS_LINE}${NOTED_HEADER}: 1\r\n`)
+/** Agents send this header first. nginx's script notes the index of every other response. */
+const INDEX = new RegExp(`^${STATUS_LINE}X-Raft-Index: ([0-9]{1,15})\r\n`)
+const INDEX_BYTES_MAX = 48
+
+/** @param start the first bytes of a response @returns 0 unless they show a successful write */
+function indexOfResponse(start: Buffer): number {
+  return Number(INDEX.exec(start.toString('latin1', 0, INDEX_BYTES_MAX))?.[1] ?? 0)
+}
+
+/** @param start has an index */
+function withNotedHeader(start: Buffer): Buffer {
+  return Buffer.concat([NOTED_START, start.subarray(STATUS_LINE.length)])
 }

@@ -2,7 +2,6 @@
  * The checks that every request passes before its handler runs, whether Node or the fast path has read it.
  * The order matters: it decides which error a request with several mistakes gets.
  */
-
 import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
@@ -34,6 +33,7 @@ import {
 } from '../../platform/http/exchange.ts'
 import { checkPage } from '../../platform/http/foreign-pages.ts'
 import { readHead } from '../../platform/http/head.ts'
+import { READ_ONLY } from '../../platform/http/leader-forwarding.ts'
 import {
   type Caller,
   callerOf,
@@ -56,11 +56,10 @@ import { NotServing } from '../../store/api/node-api.ts'
 import { FORWARD_HEADER } from '../../types/forward-header.ts'
 import { VERDICT_HEADER } from '../../types/machine-requests.ts'
 import { isPreflight, PREFLIGHT } from './cors.ts'
-import { admitOnEdge } from './edge-requests.ts'
-import { checkWithoutTokens, withoutTokenAdvice } from './engine-rights.ts'
 import { checkTlsRequest, isOverTls } from './operator-tls.ts'
 import {
   checkPageRequest,
+  forwardWrite,
   isForClients,
   isMachineReadRoute,
   UI_API,
@@ -391,4 +390,62 @@ function startTraced(
   return tracer.serve(exchange.incoming, typeof path === 'string' ? path : name, () =>
     handler(api, exchange),
   )
+}
+
+// How an edge's HTTP server differs from a follower's.
+// - A follower answers a write on its own port with 421 and the leader's address. The clients of an edge may not reach that
+//   address, so the edge forwards the write. Those of nginx get their 421, and nginx sends them to the forwarder.
+// - With `tree.writes: false` it refuses writes.
+// - Until it has the cluster's data it does not know the tokens either, so it serves no keys, not even as a watch.
+
+/** The last step of admission on an edge. */
+function admitOnEdge<From extends IncomingRequest>(
+  api: Api,
+  exchange: Exchange<From>,
+): Exchange<From> | Refusal {
+  const { incoming, endpoint, target } = exchange
+  if (!isForClients(target.route, endpoint)) return exchange
+  const status = api.node.status()
+  if (status.needsSnapshot) return refuse(503, 'NOT_SERVING', status.notReady)
+  if (isMachineReadRoute(incoming, target)) return exchange
+  if (api.refusesWrites) return READ_ONLY
+  if (cameThroughGateway(incoming)) return exchange
+  return { ...exchange, endpoint: { ...endpoint, handler: forwardWrite, stream: null } }
+}
+
+// A cluster of `init --machine` cannot store tokens. Its engine is open at the store's port, which listens on loopback by default,
+// and anybody may read `/status` and `/metrics`. On the agent's own port only operators get data.
+
+const ENGINE_FOR_OPERATORS = refuse(
+  403,
+  'FORBIDDEN',
+  "this cluster has no tokens, so the agent's own port serves its engine only to the operators of this host. Send the request to the store's port in nginx, usually 8100",
+)
+
+/** @returns null: the usual checks decide */
+function checkWithoutTokens(
+  api: Api,
+  { incoming, target, caller }: Exchange,
+): Refusal | 'granted' | null {
+  const { name } = target.route
+  if (name === 'status' || name === 'metrics') return 'granted'
+  if (name !== 'fsm') return null
+  const { peers } = api
+  const { socket } = incoming
+  // Anybody can send `X-Raft-Hop`. Only the gateways of agents that do not authenticate each other need to use this port.
+  const isFromNginx =
+    socket.remoteAddress === undefined || (!peers.authenticates && cameThroughGateway(incoming))
+  // An edge or a read replica has made this check before it passed the request on.
+  const isFromNode = peers.edgeOf(socket) !== null || peers.hostOf(socket)?.role === 'replica'
+  const isAllowed = isFromNginx || caller.standing === 'operator' || isFromNode
+  return isAllowed || mayWriteAllKeys(api.acl.rightsWithoutToken('client'))
+    ? 'granted'
+    : ENGINE_FOR_OPERATORS
+}
+
+/** The usual refusals say how to make a token, which this cluster cannot. */
+function withoutTokenAdvice({ engine }: Api, refusal: Refusal | null): Refusal | null {
+  const detail =
+    "this cluster has no tokens, so only an operator may send this request: use sudo on one of its hosts, and the agent's own port"
+  return engine !== null && refusal?.status === 401 ? { ...refusal, detail } : refusal
 }

@@ -1,5 +1,6 @@
 /** Builds the `Api` that every route gets, in the store's process and in the site manager's. */
 
+import { operatorsFileOf } from '../../lib/os/operators-file.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 import type { SendToAgent } from '../../platform/agent-client.ts'
 import { PeerSockets } from '../../platform/http/access.ts'
@@ -9,6 +10,7 @@ import { HttpMetrics } from '../../platform/http/http-metrics.ts'
 import { HTTP_LIMITS, type HttpLimits } from '../../platform/http/limits.ts'
 import { MemoryBudget } from '../../platform/http/memory-budget.ts'
 import { Ledger } from '../../platform/ledger.ts'
+import { type Config, reservedPrefixOf } from '../../platform/settings/config.ts'
 import { ChangeFeed } from '../../store/engines/kv/change-feed.ts'
 
 /** `Api` in `exchange.ts` explains the fields that both have. */
@@ -82,4 +84,16 @@ export function apiOf(options: ApiOptions, own: Pick<Api, 'routes' | 'closing' |
     clientRequests: options.clientRequests ?? null,
     allowedPages: options.allowedPages ?? { origins: [], hosts: [] },
   }
+}
+
+/** The settings that decide what a request may do. The handlers of the store and of the site manager must get the same. */
+export function accessOptionsOf(config: Config) {
+  return {
+    reservedPrefix: reservedPrefixOf(config),
+    gatewayAccess: config.structure.gatewayAccess,
+    hostUsers: new HostUsers(operatorsFileOf(config.file)),
+    limits: config.limits,
+    peerInsecure: config.peersOpen,
+    allowedPages: config.allowedPages,
+  } satisfies Partial<ApiOptions>
 }

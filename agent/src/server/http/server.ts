@@ -23,13 +23,21 @@
  * connection is closed. After a response with `Connection: close` nginx sends the remaining requests again to another node,
  * so this agent must not start them: node0 would commit client C's write, and so would node1.
  */
-
 import { setMaxListeners } from 'node:events'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo, ListenOptions, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import { setTimeout as pause } from 'node:timers/promises'
 import { useDirectIo, verifyDirectIo } from '../../lib/os/direct-io.ts'
-import { clearSocketPath, listen, parseHostPort } from '../../lib/os/sockets.ts'
+import {
+  acceptBacklog,
+  clearSocketPath,
+  dismiss,
+  listen,
+  parseHostPort,
+  waitUntilEmpty,
+  withdrawSocket,
+} from '../../lib/os/sockets.ts'
 import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
 import type { AgentConnection, PeerJudge } from '../../platform/http/access.ts'
 import type { Api } from '../../platform/http/exchange.ts'
@@ -37,11 +45,10 @@ import type { HttpLimits } from '../../platform/http/limits.ts'
 import type { NodeId } from '../../raft/types.ts'
 import { type ApiOptions, apiOf } from './api.ts'
 import { Connections } from './connections.ts'
-import { startFastPath } from './fast/fast-path.ts'
+import { type FastPath, startFastPath } from './fast/fast-path.ts'
 import { createListener, type EngineHandler, type Listener } from './listener.ts'
 import { answerMalformedRequests } from './malformed-requests.ts'
 import { type OperatorCertificate, tlsAcceptor } from './operator-tls.ts'
-import { type Listening, shutDown } from './shutdown.ts'
 import { routeTable } from './target.ts'
 
 export interface HttpOptions extends ApiOptions {
@@ -210,4 +217,75 @@ function createNodeServer(api: Api, listener: Listener): Server {
 /** How often timeouts are checked. A timeout takes effect late by up to this time. */
 function checkEveryMs(limits: HttpLimits): number {
   return Math.min(1000, Math.ceil(limits.headTimeoutMs / 4))
+}
+
+// Ends the connections of the HTTP server so that no request of a gateway is left without a response:
+//     nginx connects                  the socket file is gone: nginx knows that it has sent nothing
+//     a request is running            it is answered, with `Connection: close`
+//     a keepalive connection is idle  nginx is made to close it: see `dismiss` in lib/os/sockets.ts
+//     a watch or blocking query waits it ends, and is continued at another agent
+// Streams from other hosts are closed by those hosts: see `finishStreams` in main/peer-connections.ts.
+
+interface Listening {
+  readonly server: Server
+  /** null: Node's HTTP server reads all connections */
+  readonly fastPath: FastPath | null
+}
+
+interface ServerParts {
+  readonly listeners: readonly Listening[]
+  readonly connections: Connections
+  /** on which other hosts forward requests */
+  readonly streams: ReadonlySet<Duplex>
+  readonly limits: Pick<HttpLimits, 'closeDrainMs' | 'closeGraceMs'>
+  readonly endBlockingQueries: () => void
+}
+
+/** A response that began before the shutdown leaves its connection open, which is found at this interval. */
+const IDLE_CHECK_MS = 10
+
+/** The caller sees to it that all responses say `Connection: close` from now on. */
+async function shutDown(parts: ServerParts): Promise<void> {
+  const { listeners, connections, streams, limits } = parts
+  if (listeners.length === 0) return
+  for (const { server } of listeners) {
+    const address = server.address()
+    if (typeof address === 'string') await withdrawSocket(address)
+  }
+  const dismissed = new Set<Socket>()
+  const dismissIdle = (): void => {
+    const fast = listeners.flatMap(({ fastPath }) => fastPath?.takeIdleGateways() ?? [])
+    for (const socket of [...fast, ...connections.takeIdleGateways()]) {
+      dismissed.add(socket)
+      socket.once('close', () => dismissed.delete(socket))
+      dismiss(socket)
+    }
+  }
+  dismissIdle()
+  const checks = setInterval(dismissIdle, IDLE_CHECK_MS)
+  // Other clients than nginx expect no response without a request. The busy ones leave by themselves in this time.
+  await pause(limits.closeDrainMs)
+  const deadline = performance.now() + limits.closeGraceMs
+  const remainingMs = (): number => Math.max(0, deadline - performance.now())
+  await waitUntilEmpty(dismissed, remainingMs())
+  parts.endBlockingQueries()
+  // `stopListening` closes idle streams too. A slow peer may still be sending a write on one, which would then get 504.
+  await waitUntilEmpty(streams, remainingMs() / 2)
+  const stopped = listeners.map(listening => stopListening(listening, remainingMs()))
+  // Node's server waits only for the connections that it has accepted itself.
+  await Promise.all([...stopped, waitUntilEmpty(streams, remainingMs())])
+  clearInterval(checks)
+}
+
+async function stopListening({ server, fastPath }: Listening, graceMs: number): Promise<void> {
+  await acceptBacklog(server)
+  const timer = setTimeout(() => {
+    server.closeAllConnections()
+    fastPath?.closeAll()
+  }, graceMs)
+  const closed = new Promise(resolve => server.close(resolve))
+  server.closeIdleConnections()
+  fastPath?.closeIdle()
+  await closed
+  clearTimeout(timer)
 }

@@ -2,14 +2,15 @@
  * The agent keeps the addresses of the members in a file, so that the relay finds them without it. The file is only a hint:
  * without it the relay begins with `nodes` of the configuration.
  */
-
 import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { z } from 'zod'
 import type { Clock } from '../../lib/os/clock.ts'
 import { replaceDurably } from '../../lib/os/files.ts'
 import { parseHostPort } from '../../lib/os/sockets.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 import { NODE_ID } from '../../lib/pure/node-id.ts'
+import type { Config } from '../../platform/settings/config.ts'
 import { asNodeId } from '../../raft/types.ts'
 import type { MemberAddress, MemberStatus } from '../../store/api/node-api.ts'
 
@@ -77,4 +78,10 @@ export async function readMemberFile(file: MemberFile): Promise<readonly KnownMe
   } catch {
     return null
   }
+}
+
+/** Where the agent lists the members for the relay: with its data, which outlive a reboot; or else beside its socket. */
+export function memberFileOf({ inMemory, raftDir, server, clusterName }: Config): MemberFile {
+  const path = inMemory ? `${server.socket}.members` : join(raftDir, 'members.json')
+  return { path, cluster: clusterName }
 }

@@ -6,6 +6,7 @@ import type { Idempotency, Result } from '../../sdk/engine/state-machine.ts'
 import type { CopyProblem } from '../node/copy-problems.ts'
 import type { Verdict } from '../node/divergence.ts'
 import type { NodeMetrics } from '../node/metrics.ts'
+import type { PeerLink } from '../peers/transport.ts'
 
 /**
  * A read was rejected because this node's state machine is incomplete or quarantined. The message
@@ -194,15 +195,7 @@ export interface NodeStatus {
   /** Only on an edge. It is none of the `members`, its role is `follower`, and it has no `links`. */
   readonly edge?: EdgeStatus
   /** Connections to the other members. */
-  readonly links: readonly {
-    readonly peer: NodeId
-    readonly connected: boolean
-    readonly lastError: string | null
-    /** the peer refuses to work with this node */
-    readonly refused: boolean
-    /** the peer refuses because it knows another data directory under this node's name (rule B17) */
-    readonly stranger: boolean
-  }[]
+  readonly links: readonly PeerLink[]
 }
 
 /** How long the client of a write waits for a leader, or for room in the log. */

@@ -27,7 +27,7 @@ const STATES_LEVEL = 7
 const REGULAR_GAP = 100
 /** The same for those that a changed engine asks for. */
 const REQUESTED_GAP = 5
-/** Within this time the leader has sent a new commit index: see `commit-notices.ts`. */
+/** Within this time the leader has sent a new commit index: see `CommitNotices` in effects.ts. */
 const COMMIT_NOTICE_MS = 5
 const ASK_MS = 250
 /** Time until a node asks again after a comparison that has decided nothing. */

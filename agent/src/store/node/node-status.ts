@@ -125,12 +125,8 @@ export interface StatusSources {
   readonly stopping: boolean
 }
 
-export function statusOf(sources: StatusSources): NodeStatus {
-  return new Status(sources)
-}
-
 /** A class, so that all statuses have the same shape: every HTTP request reads one. */
-class Status implements NodeStatus {
+export class Status implements NodeStatus {
   readonly id: NodeStatus['id']
   readonly address: string
   readonly role: NodeStatus['role']

@@ -32,7 +32,7 @@ import { type LogTap, logTap } from './log-tap.ts'
 import { type JoinPeer, Membership } from './membership.ts'
 import { NodeCounters, type NodeMetrics } from './metrics.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
-import { Freshness, isCurrent, MISSING_SNAPSHOT, statusOf } from './node-status.ts'
+import { Freshness, isCurrent, MISSING_SNAPSHOT, Status } from './node-status.ts'
 import { IN_CONFLICT, OldCopyGuard } from './old-copy.ts'
 import { recoverNode, tickIntervalMs } from './recovery.ts'
 import { replicaMessages } from './replica-messages.ts'
@@ -318,7 +318,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
 
   status(): NodeStatus {
     const { identity, addresses, transport, machine, clock } = this.#options
-    return statusOf({
+    return new Status({
       identity,
       addresses,
       transport,

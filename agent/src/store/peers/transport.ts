@@ -108,7 +108,7 @@ export interface PeerLink {
   readonly lastError: string | null
   /** The peer refused this node. */
   readonly refused: boolean
-  /** The peer refused this node because it knows another data directory (incarnation) under this node's id. */
+  /** The peer refused this node because it knows another data directory (incarnation) under this node's id (rule B17). */
   readonly stranger: boolean
 }
 

@@ -10,7 +10,7 @@ const CONDITIONS = [
   ['If-Modified-Since', 'Thu, 01 Jan 2026 00:00:00 GMT'],
 ] as const
 
-t.test('conditional edge reads are left to the agent', { skip: withoutMemory() }, async t => {
+t.test('conditional memory reads are left to the agent', { skip: withoutMemory() }, async t => {
   const cluster = await startCluster(t, { nodes: 1 })
   const node = await cluster.leader()
   const gateway = cluster.gateway(node)

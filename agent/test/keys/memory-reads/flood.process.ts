@@ -1,6 +1,6 @@
 // tier: long
 
-/** Edge reads show a gateway's own writes also while its agent notes them in place of nginx's script. */
+/** Memory reads show a gateway's own writes also while its agent notes them in place of nginx's script. */
 
 import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 import t from 'tap'

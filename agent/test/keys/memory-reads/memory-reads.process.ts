@@ -1,7 +1,7 @@
 // runs: oldest-nginx
 
 /**
- * Edge reads in clusters that `scripts/cluster` creates.
+ * Memory reads in clusters that `scripts/cluster` creates.
  *
  * Run it directly with `npx tsx agent/test/keys/memory-reads/memory-reads.process.ts`.
  */
@@ -34,7 +34,7 @@ async function edgeOf(node: NodePlace): Promise<{ readonly state: string } | nul
   return edge
 }
 
-t.test('nginx answers edge reads if it can, else passes them to the agent', async t => {
+t.test('nginx answers memory reads if it can, else passes them to the agent', async t => {
   const cluster = await startCluster(t)
   const [first] = cluster.nodes
   if (first === undefined) throw new Error('the cluster has no nodes')
@@ -48,7 +48,7 @@ t.test('nginx answers edge reads if it can, else passes them to the agent', asyn
 
 if (!IS_OLDEST_RUN)
   t.test(
-    'edge reads are enabled if nginx supports them, and work again after nginx was restarted',
+    'memory reads are enabled if nginx supports them, and work again after nginx was restarted',
     { skip: withoutMemory() },
     async t => {
       const cluster = await startCluster(t)

@@ -1,6 +1,5 @@
 import t from 'tap'
-import { Overflow } from '../../../src/keys/memory-reads/overflow.ts'
-import { PartialCopyKeys } from '../../../src/keys/memory-reads/read-keys.ts'
+import { Overflow, PartialCopyKeys } from '../../../src/keys/memory-reads/overflow.ts'
 
 const THEN = { now: 0, deletions: 5, capacity: 100 }
 

@@ -1,7 +1,7 @@
 import { SiteManagerAway } from '../../../src/server/site-manager/away.ts'
 import type { SiteManager } from '../../../src/server/site-manager/interface.ts'
 
-/** A fleet whose process has failed before it sent anything. */
+/** A site manager whose process has failed before it sent anything. */
 export const ABSENT_SITE_MANAGER: SiteManager = {
   call: () => Promise.reject(new SiteManagerAway('it has failed')),
   facts: () => null,

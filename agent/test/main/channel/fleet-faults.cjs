@@ -1,4 +1,4 @@
-// Brings faults into the fleet's process, by NODE_OPTIONS=--require. The file that FLEET_FAULT names says which one.
+// Brings faults into the site manager, by NODE_OPTIONS=--require. The file that FLEET_FAULT names says which one.
 // SIGUSR2 sets it off; "at start" and "as leader" need no signal.
 const { existsSync, readFileSync } = require('node:fs')
 
@@ -28,7 +28,7 @@ const FAULTS = {
 if (process.argv[1]?.endsWith('/fleet.js')) {
   if (wanted() === 'at start') FAULTS.throw()
   process.on('SIGUSR2', () => FAULTS[wanted()]())
-  // An earlier listener would take the first message from the fleet.
+  // An earlier listener would take the first message from the site manager.
   const listening = setInterval(() => {
     if (process.listenerCount('message') === 0) return
     clearInterval(listening)

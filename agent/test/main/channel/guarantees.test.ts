@@ -4,10 +4,8 @@ import t from 'tap'
 import { switchWrite, TOKENS } from '../../../src/access/tokens/acl.ts'
 import { Channel } from '../../../src/lib/children/channel.ts'
 import { SystemClock } from '../../../src/lib/os/clock.ts'
-import { CopySender } from '../../../src/main/channel/copy-sender.ts'
-import { RemoteStore } from '../../../src/main/channel/remote-store.ts'
-import { CopyOfStore } from '../../../src/main/channel/store-copy.ts'
-import { storeCalls } from '../../../src/main/channel/store-end.ts'
+import { CopyOfStore, RemoteStore } from '../../../src/main/channel/remote-store.ts'
+import { CopySender, storeCalls } from '../../../src/main/channel/store-end.ts'
 import { NO_TREE } from '../../../src/platform/gather/tree.ts'
 import { Ledger } from '../../../src/platform/ledger.ts'
 import { cachedUntilChange, commit, Records } from '../../../src/platform/records.ts'
@@ -26,7 +24,7 @@ const TOKEN = {
   expiresAt: null,
 }
 
-async function halves() {
+async function connectedEnds() {
   const node = new SimulatedNode()
   const raft = { term: 3 }
   const status = node.status.bind(node)
@@ -77,16 +75,16 @@ async function halves() {
     { config: {}, engine: engine, hasCredentials: false },
     { clock: new SystemClock() },
   )
-  /** What the fleet finds when a request of the store arrives. */
-  const inFleet = look => {
+  /** What the site manager finds when a request of the store arrives. */
+  const inSiteManager = look => {
     offers.run = look
     return toFleet.call('run')
   }
-  return { node, raft, roster, store, feed: remote.feed, inFleet }
+  return { node, raft, roster, store, feed: remote.feed, inSiteManager }
 }
 
 t.test('a read never misses its own write', async t => {
-  const { store, feed } = await halves()
+  const { store, feed } = await connectedEnds()
   const read = cachedUntilChange(feed, () => SITES.get(store.node, 'shop'))
   for (const value of ['a', 'b', 'c']) {
     await read()
@@ -96,7 +94,7 @@ t.test('a read never misses its own write', async t => {
 })
 
 t.test('a request finds all that the store had applied before it', async t => {
-  const { node, raft, roster, store, inFleet } = await halves()
+  const { node, raft, roster, store, inSiteManager } = await connectedEnds()
   const edge = { name: 'e1', key: 'k', address: null, token: '', joinedAt: 0 }
   const look = () => [
     store.node.status().term,
@@ -104,13 +102,13 @@ t.test('a request finds all that the store had applied before it', async t => {
     store.tokens.rightsOf(HASH).name ?? 'unknown',
     store.tree.edgeNames(),
   ]
-  t.strictSame(await inFleet(look), [3, false, 'unknown', []])
+  t.strictSame(await inSiteManager(look), [3, false, 'unknown', []])
   raft.term = 4
   await commit(node, [switchWrite(true), TOKENS.set('one', TOKEN)])
   await commit(node, roster.operationsFor(new Map([['e1', edge]])))
-  t.strictSame(await inFleet(look), [4, true, 'deploy', ['e1']])
+  t.strictSame(await inSiteManager(look), [4, true, 'deploy', ['e1']])
   await commit(node, [TOKENS.delete('one'), ...roster.operationsFor(new Map([['e1', null]]))])
-  t.strictSame(await inFleet(look), [4, true, 'unknown', []])
+  t.strictSame(await inSiteManager(look), [4, true, 'unknown', []])
 })
 
 const UNSEEN = {
@@ -122,11 +120,11 @@ const UNSEEN = {
 }
 
 for (const [name, change] of Object.entries(UNSEEN)) {
-  t.test(`a write is refused if the fleet has not seen ${name}`, async t => {
-    const both = await halves()
-    const { node, store, inFleet } = both
+  t.test(`a write is refused if the site manager has not seen ${name}`, async t => {
+    const both = await connectedEnds()
+    const { node, store, inSiteManager } = both
     await commit(node, [TOKENS.set('one', TOKEN)])
-    await inFleet(() => {})
+    await inSiteManager(() => {})
     await change(both)
     const write = () => commit(store.node, [SITES.set('shop', 'planned before')])
     await t.rejects(write(), { outcome: { kind: 'overloaded' } })
@@ -136,7 +134,7 @@ for (const [name, change] of Object.entries(UNSEEN)) {
 }
 
 t.test('other writes do not make a write fail', async t => {
-  const { node, store } = await halves()
+  const { node, store } = await connectedEnds()
   await commit(node, [SITES.set('other', 'a')])
   t.ok(await commit(store.node, [SITES.set('shop', 'b')]))
 })

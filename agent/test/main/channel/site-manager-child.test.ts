@@ -1,4 +1,4 @@
-/** The store's side of the fleet's process, when that process cannot start, does not read, or stays dead. */
+/** The store's side of the site manager, when that process cannot start, does not read, or stays dead. */
 
 import childProcess from 'node:child_process'
 import fs from 'node:fs'
@@ -16,7 +16,7 @@ import { BufferedRequest } from '../../../src/platform/http/body.ts'
 import { commit } from '../../../src/platform/records.ts'
 import { apiOf } from '../../../src/server/http/api.ts'
 import { startHttp } from '../../../src/server/http/server.ts'
-import { startHandovers } from '../../../src/server/site-manager/handover.ts'
+import { startHandovers } from '../../../src/server/site-manager/watch.ts'
 import { realAgent } from '../../server/http/real-agent.ts'
 
 const { core } = await realAgent(t)
@@ -41,7 +41,7 @@ const OBSTACLES = {
 }
 
 for (const [cause, arrange] of Object.entries(OBSTACLES)) {
-  await t.test(`the store outlives a fleet that cannot be started: ${cause}`, async t => {
+  await t.test(`the store outlives a site manager that cannot be started: ${cause}`, async t => {
     const stopping = new AbortController()
     t.teardown(() => stopping.abort())
     const logger = { error: () => {}, warn: () => {} }
@@ -54,7 +54,7 @@ for (const [cause, arrange] of Object.entries(OBSTACLES)) {
 }
 
 await t.test(
-  "bodies that wait for the fleet are limited, and leave the store's memory free",
+  "bodies that wait for the site manager are limited, and leave the store's memory free",
   async t => {
     const api = apiOf({ ...core, limits: {} }, {})
     let resume = (_reply: object): void => {}

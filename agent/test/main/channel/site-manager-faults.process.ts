@@ -1,4 +1,4 @@
-/** Whatever happens to the fleet's process, the store serves on, and nginx keeps its sites and bans. Three real gateways. */
+/** Whatever happens to the site manager, the store serves on, and nginx keeps its sites and bans. Three real gateways. */
 
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -33,7 +33,7 @@ const [first, second, third] = cluster.nodes as [NodePlace, NodePlace, NodePlace
 
 const faultFile = (node: NodePlace): string => join(node.directory, 'fleet-fault')
 
-/** A new agent has forgotten the failures of its fleet. */
+/** A new agent has forgotten the failures of its site manager. */
 async function restartAgents(): Promise<void> {
   for (const node of cluster.nodes) writeFileSync(faultFile(node), '')
   await Promise.all(cluster.nodes.map(stop))
@@ -65,7 +65,7 @@ function untilFleet(node: NodePlace, state: string, restarts = 0): Promise<void>
     const fleet = await fleetOf(node)
     return fleet.state === state && fleet.restarts >= restarts
   }
-  return until(`the fleet of ${node.id} is ${state}`, isThere, 90_000)
+  return until(`the site manager of ${node.id} is ${state}`, isThere, 90_000)
 }
 
 function cause(node: NodePlace, fault: string): void {
@@ -110,7 +110,7 @@ const FAULTS = [
   ['reject', second, /exited with status 1/],
 ] as const
 
-t.test('a fleet that fails is started again', t =>
+t.test('a site manager that fails is started again', t =>
   underTraffic(t, async () => {
     for (const [fault, node, why] of FAULTS.slice(0, sized(2, FAULTS.length))) {
       const { restarts } = await fleetOf(node)
@@ -118,7 +118,7 @@ t.test('a fleet that fails is started again', t =>
       t.strictSame(await visits(node), [200, 403], `${fault}: nginx keeps its site and its ban`)
       await untilFleet(node, 'running', restarts + 1)
       t.match((await fleetOf(node)).lastFailure, why)
-      t.strictSame(await visits(node), [200, 403], 'also with the new fleet')
+      t.strictSame(await visits(node), [200, 403], 'also with the new site manager')
     }
     await command(second, 'deny', 'add', '127.0.0.67')
     for (const node of cluster.nodes)
@@ -126,7 +126,7 @@ t.test('a fleet that fails is started again', t =>
   }),
 )
 
-t.test("the leader's fleet is blocked for 10 s", t =>
+t.test("the leader's site manager is blocked for 10 s", t =>
   underTraffic(t, async () => {
     const pid = fleetPid(first)
     cause(first, 'block')
@@ -135,14 +135,18 @@ t.test("the leader's fleet is blocked for 10 s", t =>
     for (const path of ['/status', '/readyz', '/readyz/shop.example'])
       t.equal((await cluster.gateway(first).get(path)).status, 200, path)
     t.match(await cluster.agent(first).get('/metrics'), { body: /^raft_nginx_fleet_up 0$/m })
-    t.equal((await fleetOf(first)).state, 'stalled', 'none of these has waited for the fleet')
+    t.equal(
+      (await fleetOf(first)).state,
+      'stalled',
+      'none of these has waited for the site manager',
+    )
     t.match(await waiting, { status: 200, body: /shop\.example/ }, "an operator's request has")
     await untilFleet(first, 'running')
     t.equal(fleetPid(first), pid)
   }),
 )
 
-t.test('a leader whose fleet stays dead hands over', async t => {
+t.test('a leader whose site manager stays dead hands over', async t => {
   cause(first, 'at start')
   await until('another node leads', async () => (await cluster.leader()).id !== first.id, 60_000)
   if ((await cluster.leader()).id !== third.id) await command(third, 'leader', 'set', third.id)
@@ -161,7 +165,7 @@ t.test('a leader whose fleet stays dead hands over', async t => {
   await until('bans work', async () => (await visits(second, '127.0.0.68'))[1] === 403)
 })
 
-t.test('members get the keys of the key file from a node whose fleet is dead', async t => {
+t.test('members get the keys of the key file from a node whose site manager is dead', async t => {
   const key = await ownKey(configOrNull(first.configFile).certificates.keyFile)
   const request = { method: 'POST', body: JSON.stringify({ id: key.id }), timeoutMs: 10_000 }
   const answer = await askAsNode(first, STORE_KEY_PATH, request)
@@ -170,7 +174,7 @@ t.test('members get the keys of the key file from a node whose fleet is dead', a
 
 const IS_DOWN = 'its site manager is down'
 
-t.test('commands and the page name the gateway whose fleet is dead', async t => {
+t.test('commands and the page name the gateway whose site manager is dead', async t => {
   for (const asked of [first, second]) {
     const text = await command(asked, 'status')
     t.match(text, `state unknown on ${first.id}`)
@@ -199,28 +203,35 @@ t.test('if it fails on all nodes, the store keeps one leader', async t => {
     await untilFleet(third, 'down', 5)
   })
   for (const node of cluster.nodes) t.strictSame(await visits(node), [200, 403])
-  t.equal((await command(third, 'status')).split(IS_DOWN).length - 1, 3, 'status needs no fleet')
+  t.equal(
+    (await command(third, 'status')).split(IS_DOWN).length - 1,
+    3,
+    'status needs no site manager',
+  )
   writeFileSync(faultFile(second), '')
   await untilFleet(second, 'running')
 })
 
-longTest('the leadership goes to a fleet that has recovered', async t => {
+longTest('the leadership goes to a site manager that has recovered', async t => {
   await until('it leads', async () => (await cluster.leader()).id === second.id, 60_000)
   await command(second, 'deny', 'add', '127.0.0.69')
   await until('bans work', async () => (await visits(second, '127.0.0.69'))[1] === 403)
   t.pass()
 })
 
-longTest('a fleet that fails only on the leader does not pass the leadership round', async t => {
-  await restartAgents()
-  const before = (await term()) ?? 0
-  for (const node of cluster.nodes) cause(node, 'as leader')
-  await until('each node has led', async () => (await term()) === before + 2, 90_000)
-  // Longer than a fleet needs to count as recovered.
-  await underTraffic(t, () => pause(35_000))
-})
+longTest(
+  'a site manager that fails only on the leader does not pass the leadership round',
+  async t => {
+    await restartAgents()
+    const before = (await term()) ?? 0
+    for (const node of cluster.nodes) cause(node, 'as leader')
+    await until('each node has led', async () => (await term()) === before + 2, 90_000)
+    // Longer than a site manager needs to count as recovered.
+    await underTraffic(t, () => pause(35_000))
+  },
+)
 
-longTest('a fleet that hangs is killed', async t => {
+longTest('a site manager that hangs is killed', async t => {
   await restartAgents()
   await underTraffic(t, async () => {
     cause(first, 'hang')
@@ -229,7 +240,7 @@ longTest('a fleet that hangs is killed', async t => {
   t.match((await fleetOf(first)).lastFailure, /did not respond for 30 s/)
 })
 
-longTest('a fleet that hangs ends with its agent', async t => {
+longTest('a site manager that hangs ends with its agent', async t => {
   await restartAgents()
   const pid = fleetPid(third) ?? 0
   cause(third, 'hang')

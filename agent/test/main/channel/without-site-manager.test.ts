@@ -1,4 +1,4 @@
-/** What the store's features do while the fleet is away. */
+/** What the store's features do while the site manager is away. */
 
 import { once, setMaxListeners } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
@@ -15,7 +15,7 @@ import { Rotator } from '../../../src/cluster/rotation/rotator.ts'
 import { takeStep } from '../../../src/cluster/rotation/steps.ts'
 import { publicKeyText } from '../../../src/lib/os/key-pairs.ts'
 import { mountFeatures } from '../../../src/main/features.ts'
-import { keyFileOffersOf } from '../../../src/main/store-offers.ts'
+import { keyFileOffersOf } from '../../../src/main/store-features.ts'
 import { readKeyFile, StoreKey } from '../../../src/platform/key-file.ts'
 import { commit } from '../../../src/platform/records.ts'
 import { createTreeKey } from '../../../src/server/edges/roster/keys.ts'
@@ -42,7 +42,7 @@ function senderTo(base: string) {
   }
 }
 
-/** One node with two servers: `whole` has all features, and `alone` those of the store without a fleet. */
+/** One node with two servers: `whole` has all features, and `alone` those of the store without a site manager. */
 async function setUp(t: Test) {
   const { core, base } = await realAgent(t)
   const stopping = new AbortController()
@@ -71,7 +71,7 @@ function edge(name: string, labels?: object): object {
   return { name, key: publicKeyText(createTreeKey()), ...(labels && { labels }) }
 }
 
-await t.test('both halves ask for a key at once, and none is lost', async t => {
+await t.test('the store and the site manager ask for a key at once, and none is lost', async t => {
   const { agent } = await setUp(t)
   const { keyFile } = agent.config.certificates
   const offers = keyFileOffersOf(agent)
@@ -110,7 +110,7 @@ await t.test('a member gets the key that it names, or the key in use', async t =
   t.match(await alone('POST', STORE_KEY_PATH), { status: 403, text: 'NOT_A_MEMBER' })
 })
 
-await t.test('only scopes that name a kind of rule need the fleet', async t => {
+await t.test('only scopes that name a kind of rule need the site manager', async t => {
   const { whole, alone } = await setUp(t)
   const cases = [
     [[], 200, 200],
@@ -119,14 +119,18 @@ await t.test('only scopes that name a kind of rule need the fleet', async t => {
     [['site:shop.example', 'pool:shop'], 503, 200],
     [['pond:shop'], 503, 400],
   ] as const
-  for (const [allow, withoutFleet, withFleet] of cases) {
+  for (const [allow, withoutSiteManager, withSiteManager] of cases) {
     const request = ['POST', '/v1/cluster/acl/tokens', { allow }] as const
-    t.equal((await alone(...request)).status, withoutFleet, `${allow} without the fleet`)
-    t.equal((await whole(...request)).status, withFleet, `${allow} with it`)
+    t.equal(
+      (await alone(...request)).status,
+      withoutSiteManager,
+      `${allow} without the site manager`,
+    )
+    t.equal((await whole(...request)).status, withSiteManager, `${allow} with it`)
   }
 })
 
-await t.test('only edges that get or lose labels need the fleet', async t => {
+await t.test('only edges that get or lose labels need the site manager', async t => {
   const { agent, whole, alone } = await setUp(t)
   const eu = { region: 'eu' }
   const add = (...edges: object[]) => alone('POST', '/v1/edges', { edges })
@@ -178,7 +182,7 @@ await t.test('a host with labels is not added without them', async t => {
   t.equal(count(), 2)
 })
 
-await t.test('a rotation waits for the fleet, and says so', async t => {
+await t.test('a rotation waits for the site manager, and says so', async t => {
   const { agent, tokens } = await setUp(t)
   const rotation = { id: 'r', since: 0, index: 0, members: ['node0'] }
   const leader = {

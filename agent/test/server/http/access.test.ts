@@ -38,7 +38,7 @@ function refusalOf(
   const head = readHead({ httpVersion: '1.0', rawHeaders: [] }, HTTP_LIMITS.headBytesMax)
   const target = parseTarget(path, HTTP_LIMITS)
   if (isRefusal(head) || isRefusal(target)) throw new Error(`${path} is malformed`)
-  const rest = { plugin: null, reservedPrefix: Buffer.from('nginx/'), limits: HTTP_LIMITS }
+  const rest = { engine: null, reservedPrefix: Buffer.from('nginx/'), limits: HTTP_LIMITS }
   const api = {
     acl: new Acl({ ...NO_ACL, isOpen: true }),
     peers,

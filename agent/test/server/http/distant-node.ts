@@ -4,7 +4,7 @@ import type { KvAnswer, KvQuery } from '../../../src/store/api/kv/query.ts'
 import type { NodeStatus, ReadOutcome, WriteOutcome } from '../../../src/store/api/node-api.ts'
 import { SimulatedNode } from './simulated-node.ts'
 
-/** A node as the fleet's process sees it: each call takes a turn of the event loop, and its result is a copy. */
+/** A node as the site manager sees it: each call takes a turn of the event loop, and its result is a copy. */
 export class DistantNode {
   readonly #store: SimulatedNode
   term = 3

@@ -214,7 +214,7 @@ t.test('X-Raft-Min-Index waits, or gets 504', async t => {
   t.equal(codeOf(late), '504 MIN_INDEX_NOT_REACHED')
 })
 
-t.test('the plugin sees paths without its prefix, the query and the headers', async t => {
+t.test('the engine sees paths without its prefix, the query and the headers', async t => {
   const { ask } = await serve(t)
   const { body } = await ask('GET /fsm/sum/echo?a=%2F&b', '', 'X-Own: yes')
   t.strictSame(JSON.parse(body), {
@@ -227,7 +227,7 @@ t.test('the plugin sees paths without its prefix, the query and the headers', as
   t.equal((await ask('GET /fsm/sum/nowhere')).status, 404)
 })
 
-t.test('the limits for requests hold for plugins too', async t => {
+t.test('the limits for requests hold for engines too', async t => {
   const { ask, node } = await serve(t, routes, { bodyBytesMax: 64 })
   t.equal(codeOf(await ask('POST /fsm/sum/add', '1'.repeat(65))), '413 BODY_TOO_LARGE')
   t.equal(codeOf(await ask('POST /fsm/sum/../key', '1')), '400 BAD_TARGET')
@@ -356,20 +356,23 @@ t.test('responses are written whole, or streamed until one side ends them', asyn
   t.match(logged.args(), [[{ message: 'broken' }]])
 })
 
-t.test('with a plugin key routes get 501, and /fsm/ is served only under its name', async t => {
-  const { ask, node } = await serve(t)
-  for (const line of ['POST /key', 'GET /key/a', 'DELETE /key/a']) {
-    const answer = await ask(line, line.startsWith('POST') ? '{"a":"b"}' : '')
-    t.equal(codeOf(answer), '501 NO_KEYS', line)
-    t.match(answer.body, '/fsm/sum/')
-  }
-  t.equal(node.applied, 0)
-  t.equal((await ask('GET /status')).status, 200)
-  t.equal(codeOf(await ask('GET /fsm/other/')), '404 NOT_FOUND')
-  t.equal(codeOf(await ask('GET /fsm/sum')), '404 NOT_FOUND')
-  const { ask: without } = await serve(t, null)
-  t.match((await without('GET /fsm/sum/')).body, 'no HTTP routes')
-})
+t.test(
+  'with another engine key routes get 501, and /fsm/ is served only under its name',
+  async t => {
+    const { ask, node } = await serve(t)
+    for (const line of ['POST /key', 'GET /key/a', 'DELETE /key/a']) {
+      const answer = await ask(line, line.startsWith('POST') ? '{"a":"b"}' : '')
+      t.equal(codeOf(answer), '501 NO_KEYS', line)
+      t.match(answer.body, '/fsm/sum/')
+    }
+    t.equal(node.applied, 0)
+    t.equal((await ask('GET /status')).status, 200)
+    t.equal(codeOf(await ask('GET /fsm/other/')), '404 NOT_FOUND')
+    t.equal(codeOf(await ask('GET /fsm/sum')), '404 NOT_FOUND')
+    const { ask: without } = await serve(t, null)
+    t.match((await without('GET /fsm/sum/')).body, 'no HTTP routes')
+  },
+)
 
 longTest('a quiet event stream gets comments', async t => {
   const { port } = await serve(t, () => ({

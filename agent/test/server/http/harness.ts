@@ -9,7 +9,7 @@ import { Watches } from '../../../src/keys/api/watches.ts'
 import type { MemoryReadsStatus } from '../../../src/keys/memory-reads/status.ts'
 import { localCalls } from '../../../src/lib/children/calls.ts'
 import { mountFeatures, type Services } from '../../../src/main/features.ts'
-import { siteManagerOffersOf } from '../../../src/main/site-manager-offers.ts'
+import { siteManagerOffersOf } from '../../../src/main/site-manager-features.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../../src/platform/agent-client.ts'
 import type { Gather } from '../../../src/platform/gather/gather.ts'
 import type { Tree } from '../../../src/platform/gather/tree.ts'
@@ -115,7 +115,7 @@ export async function serve(
       directory,
       isOpen: settings.isOpen ?? true,
     }),
-    localCalls(() => siteManagerOffersOf({ rules: null, certificates: null, configSync: null })),
+    localCalls(() => siteManagerOffersOf({ rules: null, certificates: null })),
   )
   const send = sendToAgent ?? sendToOperatorPort
   const gather = gatherOf({ node, send, ...settings.gather, ...settings.edges?.tree })

@@ -11,7 +11,7 @@ export const RUNNING: SiteManagerState = {
   mayLead: true,
 }
 
-/** A recorder whose fleet is in the same process, and what that fleet may call of it. */
+/** A recorder whose site manager is in the same process, and what that site manager may call of it. */
 export function recorderOf(
   options: Omit<RecorderOptions, 'fleet'>,
   sources: OwnPartSources = { configSync: null },

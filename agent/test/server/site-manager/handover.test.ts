@@ -1,6 +1,6 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import t from 'tap'
-import { startHandovers } from '../../../src/server/site-manager/handover.ts'
+import { startHandovers } from '../../../src/server/site-manager/watch.ts'
 import { ManualClock } from '../../store/node/manual-clock.ts'
 
 t.test('a leader takes writes for 30 s after a handover that has failed', async t => {

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { SiteManagerWatch, STEADY_MS } from '../../../src/server/site-manager/watch.ts'
 
-/** The steps: a number lets time pass, the others happen to the fleet. Then whether it is hopeless, and whether it may lead. */
+/** The steps: a number lets time pass, the others happen to the site manager. Then whether it is hopeless, and whether it may lead. */
 const HISTORIES = [
   ['it is starting', [], false, false],
   ['it runs', ['running'], false, true],

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { localCalls } from '../../../src/lib/children/calls.ts'
 import { SystemClock } from '../../../src/lib/os/clock.ts'
-import { keyFileOffersOf } from '../../../src/main/store-offers.ts'
+import { keyFileOffersOf } from '../../../src/main/store-features.ts'
 import { sendToOperatorPort } from '../../../src/platform/agent-client.ts'
 import type { StoreOffers } from '../../../src/platform/offers.ts'
 import { Certificates } from '../../../src/sites/certificates/certificates.ts'

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { catchUp } from '../../../src/main/catch-up.ts'
+import { catchUp } from '../../../src/main/running-node.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
 
 t.test('a started node leaves its gateway to the relay until it is ready', async t => {

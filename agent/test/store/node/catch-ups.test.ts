@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { State } from '../../../src/raft/state.ts'
 import { asLogIndex, type NodeId } from '../../../src/raft/types.ts'
-import { CatchUps } from '../../../src/store/node/catch-ups.ts'
+import { CatchUps } from '../../../src/store/node/snapshot-sender.ts'
 
 const MINUTE = 60_000
 

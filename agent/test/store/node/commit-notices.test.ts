@@ -1,7 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
 import type { Message } from '../../../src/raft/messages.ts'
-import { CommitNotices } from '../../../src/store/node/commit-notices.ts'
+import { CommitNotices } from '../../../src/store/node/effects.ts'
 import { ManualClock } from './manual-clock.ts'
 
 const append = (to: string, entries: object[] = []) =>

@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import t from 'tap'
 import { MACHINE_MARK } from '../../../src/lib/os/process-sockets.ts'
-import { OWN_USER_TCP } from '../../../src/store/peers/own-user-connector.ts'
+import { OWN_USER_TCP } from '../../../src/store/peers/connector.ts'
 
 const skip = (process.platform !== 'linux' || process.geteuid?.() !== 0) && 'needs root on Linux'
 

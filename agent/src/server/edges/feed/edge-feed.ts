@@ -9,7 +9,7 @@
  * The way of a write: a follower applies it, and voter-feed.ts signs a batch (batch.ts). feeder.ts and child-feed.ts send it to each
  * child whose link has room; the others get it later, from memory or disk. uplink.ts queues it. intake.ts checks signature, order,
  * term and feature level, lets the node apply it, compares the state hash, and notes its age (staleness.ts). Then this edge's own
- * feeder passes it on. A child that needs entries which its parent no longer has gets a snapshot (download.ts).
+ * feeder passes it on. A child that needs entries which its parent no longer has gets a snapshot (uplink.ts).
  *
  * What must never happen:
  * - An edge applies what no voter has signed, or skips an entry. Config sync would make one stolen feeder root on all hosts below.
@@ -24,7 +24,7 @@ import type { Cancel } from '../../../lib/os/clock.ts'
 import { oneAtATime } from '../../../lib/os/one-at-a-time.ts'
 import { Prng } from '../../../lib/pure/prng.ts'
 import { type CloseReason, LinkFailed, type TreeHost } from '../links/link-api.ts'
-import type { EdgeFeedApi, EdgeFeedOptions, FeedProblem, FeedStatus } from './feed-api.ts'
+import type { EdgeFeedOptions, FeedProblem, FeedStatus } from './feed-api.ts'
 import { Feeder, type Standing, TICK_MS } from './feeder.ts'
 import { Intake, NotBelieved, type Stuck } from './intake.ts'
 import { DEPTH_MAX, NONCE_BYTES } from './messages.ts'
@@ -44,7 +44,7 @@ const UNKNOWN_VOTER = '?'
 /** An edge whose link is displaced this often shares its key with another host. */
 const CLONE = { displacements: 3, withinMs: 60_000 }
 
-export class EdgeFeed implements EdgeFeedApi {
+export class EdgeFeed {
   readonly #options: EdgeFeedOptions
   readonly #intake: Intake
   readonly #setbacks: Setbacks
@@ -119,6 +119,7 @@ export class EdgeFeed implements EdgeFeedApi {
     options.links.onChild(link => this.#feeder.onLink(link))
   }
 
+  /** Call it when the node has replayed its own batches. */
   start(): void {
     const { clock, sink } = this.#options
     this.#intake.refresh()
@@ -128,6 +129,7 @@ export class EdgeFeed implements EdgeFeedApi {
     this.#problem = this.#problemNow()
   }
 
+  /** Closes the links. Resolves when no call of the sink is running. */
   async stop(): Promise<void> {
     const reason = { code: 'stopping', message: 'the edge stops' }
     this.#cancelTicks?.()
@@ -140,16 +142,19 @@ export class EdgeFeed implements EdgeFeedApi {
     await this.#inOrder(async () => {})
   }
 
+  /** As `NodeStatus.stalenessMs`; null until the first proof after the start. Cheap. */
   stalenessMs(): number | null {
     return this.#intake.staleness.ms(this.#options.clock.now())
   }
 
+  /** As its parent says; null while the parent is cut off. Cheap. */
   leader(): string | null {
     const advert = this.#uplink?.advert
     if (!advert?.isFresh) return null
     return this.#intake.voters.some(({ name }) => name === advert.leader) ? advert.leader : null
   }
 
+  /** The voters that this edge believes now. */
   voters(): readonly TreeHost[] {
     return this.#intake.voters
   }

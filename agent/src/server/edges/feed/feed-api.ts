@@ -145,18 +145,3 @@ export interface FeedStatus {
     readonly rejected: number
   }
 }
-
-/** What `new EdgeFeed(options)` gives the node. */
-export interface EdgeFeedApi {
-  /** Call it when the node has replayed its own batches. */
-  start(): void
-  /** Closes the links. Resolves when no call of the sink is running. */
-  stop(): Promise<void>
-  /** As `NodeStatus.stalenessMs`; null until the first proof after the start. Cheap. */
-  stalenessMs(): number | null
-  /** As its parent says; null while the parent is cut off. Cheap. */
-  leader(): string | null
-  /** The voters that this edge believes now. */
-  voters(): readonly TreeHost[]
-  status(): FeedStatus
-}

@@ -1,6 +1,7 @@
 /** Decides when an edge looks for a parent: it has none, its data stay old, its parent leads, or there may be a better one. */
 
 import type { Cancel, Clock } from '../../../lib/os/clock.ts'
+import { pauseAfter } from '../../../lib/pure/backoff.ts'
 import type { Prng } from '../../../lib/pure/prng.ts'
 import type { LinkFailed } from '../links/link-api.ts'
 import type { Offer } from './offer.ts'
@@ -8,14 +9,14 @@ import type { ParentSearch } from './parent-search.ts'
 import { FRESH_MS } from './staleness.ts'
 import type { Uplink } from './uplink.ts'
 
-/** Pauses between searches: they double from `first` to `most`, and a random half is left out. */
+/** Pauses between searches: they double from `firstMs` to `maxMs`, and a random half is left out. */
 const PAUSES = {
-  orphan: { first: 500, most: 8_000 },
-  old: { first: 1_000, most: 30_000 },
+  orphan: { firstMs: 500, maxMs: 8_000 },
+  old: { firstMs: 1_000, maxMs: 30_000 },
   /** The parent says that it is cut off. It probably finds its way back, and all its children with it. */
-  'cut-off': { first: 8_000, most: 60_000 },
-  'at-leader': { first: 1_000, most: 60_000 },
-  content: { first: 5_000, most: 30_000 },
+  'cut-off': { firstMs: 8_000, maxMs: 60_000 },
+  'at-leader': { firstMs: 1_000, maxMs: 60_000 },
+  content: { firstMs: 5_000, maxMs: 30_000 },
 } as const
 type Mood = keyof typeof PAUSES
 
@@ -138,8 +139,7 @@ export class ParentKeeper {
   }
 
   #pauseMs(): number {
-    const { first, most } = PAUSES[this.#mood]
-    const ms = Math.min(most, first * 2 ** this.#searches)
+    const ms = pauseAfter(this.#searches + 1, PAUSES[this.#mood])
     return this.#options.chance.between(ms / 2, ms)
   }
 

@@ -7,6 +7,7 @@
  *
  * Otherwise the edge joins a full parent. So it is fed also if no edge can feed, and after all feeders have died.
  */
+import { pauseAfter } from '../../../lib/pure/backoff.ts'
 import type { Prng } from '../../../lib/pure/prng.ts'
 import type { Labels } from '../../../types/rules/groups.ts'
 import type { CloseReason, LinkFailed, TreeHost } from '../links/link-api.ts'
@@ -21,7 +22,7 @@ const WAVE_MS = { first: 2_000, others: 150 }
 /** An edge insists at the leader only after it has reached no follower for so long. */
 const LAST_RESORT_MS = 10_000
 /** A penalty lasts so long, and each further time twice as long. */
-const PENALTY_MS = { first: 30_000, most: 600_000 }
+const PENALTY = { firstMs: 30_000, maxMs: 600_000 }
 const UNMEASURED_MS = 20
 const NOTES_MAX = 512
 
@@ -169,7 +170,7 @@ export class ParentSearch {
   }
 
   #raised({ times }: Penalty): Penalty {
-    const ms = Math.min(PENALTY_MS.most, PENALTY_MS.first * 2 ** times)
+    const ms = pauseAfter(times + 1, PENALTY)
     return { times: times + 1, until: this.#options.clock.now() + ms }
   }
 

@@ -1,8 +1,10 @@
 /** Compares the keys of open connections with the `Directory`, when they open and after each change. */
 
+import type { Duplex } from 'node:stream'
 import type { Cancel } from '../../../lib/os/clock.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
-import type { Connection } from './connection.ts'
+import type { Connection, ConnectionOptions } from './connection.ts'
+import type { Handshakes } from './handshakes.ts'
 import type { CloseReason, LinksOptions, TreeHost } from './link-api.ts'
 
 /** `parent`: a voter or an edge. */
@@ -84,4 +86,13 @@ function removalOf({ role, name }: Claim): CloseReason {
   return role === 'edge'
     ? { code: 'removed', message: `${name} was removed from the cluster` }
     : { code: 'unknown', message: `${name} has left the tree, or has another key now` }
+}
+
+/** What the parts of one host's links share. */
+export interface Context extends LinksOptions {
+  readonly isEdge: boolean
+  readonly handshakes: Handshakes
+  readonly admissions: Admissions
+  /** Makes a connection that ends when the host stops. */
+  connect(socket: Duplex, options: Pick<ConnectionOptions, 'peer' | 'side' | 'limits'>): Connection
 }

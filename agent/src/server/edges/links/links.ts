@@ -2,7 +2,7 @@
  * The connections of the tree, for one host. An edge opens one *link* to its parent, and all else travels inside that.
  *
  *     edge ══ link ══► feeder ══ link ══► voter ── Raft port ──► the other voters
- *       feed:       the messages of `edges/feed/`, and its snapshots            feed-link.ts
+ *       feed:       the messages of `edges/feed/`, and its snapshots            neighbours.ts
  *       requests:   questions down, merged responses up; notices both ways       questions.ts, shape.ts
  *       tunnels:    edge ◄────────── TLS from end to end ──────────► voter     tunnels.ts
  *                   with HTTP, forwarded writes and the read barrier inside
@@ -19,24 +19,23 @@
  */
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import type { Clock } from '../../../lib/os/clock.ts'
 import { type HostPort, misdirect } from '../../../lib/os/sockets.ts'
 import { throttled } from '../../../lib/pure/allowance.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { type SendToAgent, sendOnConnection } from '../../../platform/agent-client.ts'
 import type { AskTree, NoticeListener, Tree, TreeTopic } from '../../../platform/gather/tree.ts'
-import { asNodeId, type LogIndex, type NodeId } from '../../../raft/types.ts'
+import { asLogIndex, asNodeId, type LogIndex, type NodeId } from '../../../raft/types.ts'
 import type { ReadOutcome } from '../../../store/api/node-api.ts'
 import { asSocket, HTTP_STREAM, type PeerStream } from '../../../store/peers/stream.ts'
-import { Admissions } from './admissions.ts'
+import { Admissions, type Context } from './admissions.ts'
 import { Connection, type ConnectionListener } from './connection.ts'
-import type { Context } from './context.ts'
 import { Handshakes } from './handshakes.ts'
 import { MEMBER } from './limits.ts'
 import type { FeedLinks, Link, LinksOptions, TreeHost } from './link-api.ts'
 import { type DialMember, memberPool } from './members.ts'
 import { type Child, Neighbours } from './neighbours.ts'
 import { ASK_BRANCH, ASK_FLEET, Questions } from './questions.ts'
-import { ASK_READ_INDEX, ReadIndex } from './read-index.ts'
 import { type Request, within } from './requests.ts'
 import { ASK_BRANCH_SHAPE, ASK_FLEET_SHAPE, Shape } from './shape.ts'
 import { NEAREST_VOTER, Tunnels } from './tunnels.ts'
@@ -55,7 +54,7 @@ export interface HostOptions extends LinksOptions {
 }
 
 /** The HTTP server, as `server/http/server.ts` explains it. */
-export interface TunnelHttp {
+interface TunnelHttp {
   acceptPeer(socket: Socket, peer: NodeId): void
   acceptEdge(stream: Duplex, edge: string): void
 }
@@ -294,4 +293,54 @@ export class Links implements FeedLinks {
 /** How long this host may take, so that its reply arrives in time. */
 function timeLeft({ withinMs }: Request, { roundTripMs }: Connection): number {
   return Math.max(withinMs - roundTripMs - TIER_MS, 0)
+}
+
+// The read barrier of an edge: a voter runs its own, and names the index that the edge must apply before it reads.
+
+/** Kind of request. On the wire. */
+const ASK_READ_INDEX = 'read-index'
+
+const UNDER_WAY_MAX = 16
+const ASK_MS = 3_000
+const RETRY_MS = 100
+
+type Waiter = (index: unknown) => void
+
+/** Reads share a request, but only one that is sent after they have begun. */
+export class ReadIndex {
+  readonly #clock: Clock
+  readonly #askVoter: (request: Request) => Promise<unknown>
+  readonly #waiting: Waiter[] = []
+  #underWay = 0
+
+  constructor(clock: Clock, askVoter: (request: Request) => Promise<unknown>) {
+    this.#clock = clock
+    this.#askVoter = askVoter
+  }
+
+  /** Null if no voter has confirmed an index in time. */
+  async get(timeoutMs: number): Promise<LogIndex | null> {
+    const clock = this.#clock
+    const deadline = clock.now() + timeoutMs
+    for (;;) {
+      const asked = new Promise(resolve => {
+        if (this.#waiting.push(resolve) === 1) clock.immediate(() => this.#send())
+      })
+      const index = await within(clock, deadline - clock.now(), asked)
+      if (typeof index === 'number') return asLogIndex(index)
+      if (clock.now() + RETRY_MS >= deadline) return null
+      await new Promise<void>(resume => clock.after(RETRY_MS, resume))
+    }
+  }
+
+  #send(): void {
+    if (this.#waiting.length === 0 || this.#underWay >= UNDER_WAY_MAX) return
+    const waiters = this.#waiting.splice(0)
+    this.#underWay++
+    void this.#askVoter({ kind: ASK_READ_INDEX, body: null, withinMs: ASK_MS }).then(index => {
+      this.#underWay--
+      for (const waiter of waiters) waiter(index)
+      this.#send()
+    })
+  }
 }

@@ -1,7 +1,7 @@
 /** Connections between members: they carry questions and tunnels to the branches of other voters. */
 import type { Duplex } from 'node:stream'
 import { describeError } from '../../../store/peers/connector.ts'
-import type { Context } from './context.ts'
+import type { Context } from './admissions.ts'
 import { MEMBER } from './limits.ts'
 import { Pool } from './pool.ts'
 import { type Request, within } from './requests.ts'

@@ -1,22 +1,25 @@
 /** The links of one host: to its parent, and from its children. */
 import { createServer, type Server } from 'node:net'
+import type { Duplex } from 'node:stream'
 import type { TLSSocket } from 'node:tls'
+import type { Clock } from '../../../lib/os/clock.ts'
 import { type HostPort, listen } from '../../../lib/os/sockets.ts'
 import { Allowance } from '../../../lib/pure/allowance.ts'
 import type { PeerStream } from '../../../store/peers/stream.ts'
+import type { Context } from './admissions.ts'
 import type { Connection } from './connection.ts'
-import type { Context } from './context.ts'
-import { FEED_STREAM, FeedLink } from './feed-link.ts'
 import { WAITING_MAX } from './gate.ts'
 import type { Secured } from './handshakes.ts'
 import { FEEDER, LEAF, LINKS_PER_EDGE, NOTICE_COST_MIN, PARENT } from './limits.ts'
 import {
   type CloseReason,
   type Link,
+  type LinkHandler,
   MESSAGE_DOWN_BYTES_MAX,
   MESSAGE_UP_BYTES_MAX,
   type TreeHost,
 } from './link-api.ts'
+import { MessageStream } from './message-stream.ts'
 import type { Request } from './requests.ts'
 
 /** An edge that has chosen this host as its parent. */
@@ -28,7 +31,7 @@ export interface Child {
 }
 
 /** What arrives on links, apart from the feed. */
-export interface NeighbourListener {
+interface NeighbourListener {
   /** @returns false: the stream is closed */
   onStream(
     from: Connection,
@@ -241,4 +244,76 @@ export class Neighbours {
 function replacementOf(name: string): CloseReason {
   const message = `${name} has connected again. If this repeats, two hosts share the key of that edge: remove the edge, and join each host separately`
   return { code: 'replaced', message }
+}
+
+/** The label of its stream. On the wire. */
+const FEED_STREAM = 'feed'
+
+/** The part of a connection between child and parent that belongs to `edges/feed/`. */
+class FeedLink implements Link {
+  readonly connection: Connection
+  readonly #messages: MessageStream
+  readonly #clock: Clock
+  #handler: LinkHandler | null = null
+  /** what had arrived when the other end closed, if nobody listened yet */
+  #unread: Buffer | null = null
+  #isClosedHere = false
+
+  constructor(
+    connection: Connection,
+    stream: Duplex,
+    { clock, bytesMax }: { readonly clock: Clock; readonly bytesMax: number },
+  ) {
+    this.connection = connection
+    this.#clock = clock
+    this.#messages = new MessageStream(stream, bytesMax)
+    // Later, so that the reason of a connection that is closing comes first.
+    stream.once('close', () =>
+      clock.immediate(() => connection.close({ code: 'lost', message: 'the feed was closed' })),
+    )
+    connection.onClose(() => {
+      // With a listener, `read` delivers the bytes too.
+      const rest: Buffer | null = this.#isClosedHere ? null : stream.pause().read()
+      if (this.#handler === null) this.#unread = rest
+      stream.destroy()
+    })
+  }
+
+  get peer(): string {
+    return this.connection.peer
+  }
+
+  get roundTripMs(): number {
+    return this.connection.roundTripMs
+  }
+
+  listen(handler: LinkHandler): void {
+    this.#handler = handler
+    this.#messages.stream.on('drain', () => handler.onDrain?.())
+    this.#messages.listen(
+      {
+        onMessage: message => this.#isClosedHere || handler.onMessage(message),
+        onMalformed: ({ message }) => this.close({ code: 'malformed', message }),
+      },
+      this.#unread,
+    )
+    this.connection.onClose(reason => this.#clock.immediate(() => handler.onClose(reason)))
+  }
+
+  send(message: Uint8Array): boolean {
+    return this.#messages.send(body => body.raw(message), message.length)
+  }
+
+  pause(): void {
+    this.#messages.stream.pause()
+  }
+
+  resume(): void {
+    this.#messages.stream.resume()
+  }
+
+  close(reason: CloseReason): void {
+    this.#isClosedHere = true
+    this.connection.close(reason)
+  }
 }

@@ -2,7 +2,7 @@
 
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import type { TreePosition } from '../../../platform/gather/tree.ts'
-import type { Context } from './context.ts'
+import type { Context } from './admissions.ts'
 import { DEPTH_MAX } from './limits.ts'
 import { askVoters } from './members.ts'
 import type { Ways } from './questions.ts'

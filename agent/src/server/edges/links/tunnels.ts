@@ -7,20 +7,19 @@
  */
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import type { PeerStream } from '../../../store/peers/stream.ts'
+import type { Context } from './admissions.ts'
 import type { Connection, ConnectionListener } from './connection.ts'
-import type { Context } from './context.ts'
 import type { Secured } from './handshakes.ts'
 import { DEPTH_MAX, TUNNEL, TUNNELS_PER_HOST } from './limits.ts'
 import { LinkFailed } from './link-api.ts'
 import type { Neighbours } from './neighbours.ts'
 import { Pool } from './pool.ts'
 import type { Path, Shape } from './shape.ts'
-import { type Leg, splice } from './splice.ts'
 
 /** No name of a node can be this. */
 export const NEAREST_VOTER = '*'
 
-export interface TunnelParts {
+interface TunnelParts {
   readonly neighbours: Neighbours
   readonly members: Pool
   readonly shape: Shape
@@ -179,4 +178,24 @@ function legOn(connection: Connection | null, label: readonly string[]): Leg | n
 function joined(from: Leg, to: Leg | null): boolean {
   if (to !== null) splice(from, to)
   return to !== null
+}
+
+interface Leg {
+  readonly connection: Connection
+  readonly stream: PeerStream
+}
+
+/** Joins two streams: the bytes of each, its end and its retirement pass to the other. */
+export function splice(a: Leg, b: Leg): void {
+  pass(a.stream, b)
+  pass(b.stream, a)
+}
+
+function pass(from: PeerStream, { connection, stream: to }: Leg): void {
+  const retire = (): void => connection.retireThere(to)
+  if (from.destroyed) to.destroy()
+  if (from.isRetired) retire()
+  from.once('retire', retire)
+  from.once('close', () => (from.readableEnded ? to.destroySoon() : to.destroy()))
+  from.pipe(to)
 }

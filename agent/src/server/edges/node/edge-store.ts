@@ -35,8 +35,7 @@ import type { FaultPointHook } from '../../../store/node/fault-points.ts'
 import { Stopwatch } from '../../../store/node/metrics.ts'
 import { restoreStored } from '../../../store/node/snapshot-installer.ts'
 import type { FeedSink, SignedBatch } from '../feed/feed-api.ts'
-import { BatchFiles } from './batch-files.ts'
-import { BatchesInMemory, type BatchStore } from './batch-store.ts'
+import { BatchesInMemory, BatchFiles, type BatchStore } from './batch-files.ts'
 import { ReceivedSnapshots } from './received-snapshots.ts'
 
 /** Applied bytes after which the state is made durable ahead of its schedule, so that batches can be removed. */

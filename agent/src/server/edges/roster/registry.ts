@@ -7,7 +7,6 @@
  * What must never happen: an edge exists without its labels, or gets those of an earlier holder of its name; a name passes to
  * another key without a removal.
  */
-
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Calls } from '../../../lib/children/calls.ts'
 import type { Clock } from '../../../lib/os/clock.ts'
@@ -15,13 +14,19 @@ import { oneAtATime } from '../../../lib/os/one-at-a-time.ts'
 import { recordChange } from '../../../platform/history/record.ts'
 import { type Ledger, LedgerRefused } from '../../../platform/ledger.ts'
 import type { SiteManagerOffers } from '../../../platform/offers.ts'
-import { catchUp, commit, type RecordNode, WriteFailed } from '../../../platform/records.ts'
+import {
+  catchUp,
+  commit,
+  type RecordNode,
+  type RecordReader,
+  Records,
+  WriteFailed,
+} from '../../../platform/records.ts'
 import type { NodeApi } from '../../../store/api/node-api.ts'
 import type { ChangedObject, Origin } from '../../../types/changes.ts'
-import type { Labels } from '../../../types/rules/groups.ts'
+import { GATEWAY_KIND, type Labels } from '../../../types/rules/groups.ts'
 import type { KnownVoters } from './api-types.ts'
 import { EdgesRefused, RosterDraft } from './draft.ts'
-import { readLabels } from './labels.ts'
 import { EDGES_IN_LEDGER_MAX, EDGES_MAX, type Edge, type Roster } from './roster.ts'
 
 /** More labels in one write would wait for an import of rules. */
@@ -176,4 +181,33 @@ export class EdgeRegistry {
 /** Whether the draft's edges get or lose labels. Only the site manager can then write the draft. */
 function hasLabels(draft: RosterDraft, stored: ReadonlyMap<string, Labels>): boolean {
   return stored.size > 0 || [...draft.labels.values()].some(labels => labels !== undefined)
+}
+
+// The labels of members and edges, such as `region=eu`. The site manager stores them as rules of the kind `gateway`, and only it
+// writes rules. A host that has no labels and gets none can come and go while the site manager is away.
+
+/** The site manager's records (changes/store/). While an import has `parts`, some of its rules have no record of their own. */
+const LABELS = new Records<{ readonly labels: Labels }>(`rules/${GATEWAY_KIND}/`)
+const IMPORT = new Records<{ readonly parts: number }>('rules-import')
+
+const NAMES_PER_QUERY = 100
+
+/**
+ * Returns the labels of those names that have some, from what this node has applied.
+ * @throws SiteManagerAway only in the seconds after a large import
+ */
+async function readLabels(
+  {
+    node,
+    siteManager,
+  }: { readonly node: RecordReader; readonly siteManager: Calls<SiteManagerOffers> },
+  names: readonly string[],
+): Promise<Map<string, Labels>> {
+  if ((await IMPORT.get(node))?.json().parts) return siteManager.call('labelsOf', names)
+  const found = new Map<string, Labels>()
+  for (let at = 0; at < names.length; at += NAMES_PER_QUERY) {
+    for (const [name, record] of await LABELS.getMany(node, names.slice(at, at + NAMES_PER_QUERY)))
+      if (record !== null) found.set(name, record.json().labels)
+  }
+  return found
 }

@@ -19,7 +19,41 @@ import { type PipelinedCount, RequestQueue } from './request-queue.ts'
 import type { ResponseWriter } from './response-writer.ts'
 import { StrictHead } from './strict-head.ts'
 import type { TurnQueue } from './turn-queue.ts'
-import { UnreadBytes } from './unread-bytes.ts'
+
+const NOTHING = Buffer.alloc(0)
+
+/** Received bytes that belong to no request that was started. */
+class UnreadBytes {
+  #chunks: Buffer[] = []
+  #bytes = 0
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  push(chunk: Buffer): void {
+    this.#chunks.push(chunk)
+    this.#bytes += chunk.length
+  }
+
+  /** Returns all bytes without removing them. */
+  peekAll(): Buffer {
+    if (this.#chunks.length > 1) this.#chunks = [Buffer.concat(this.#chunks, this.#bytes)]
+    return this.#chunks[0] ?? NOTHING
+  }
+
+  /** Removes and returns the first bytes. @param bytes at most as many as there are */
+  take(bytes: number): Buffer {
+    const all = this.peekAll()
+    this.#chunks = bytes < all.length ? [all.subarray(bytes)] : []
+    this.#bytes -= bytes
+    return bytes < all.length ? all.subarray(0, bytes) : all
+  }
+
+  takeAll(): Buffer {
+    return this.take(this.#bytes)
+  }
+}
 
 /** With more unread bytes than this, reading pauses until the running requests are answered. */
 const UNREAD_BYTES_MAX = 16 * 1024

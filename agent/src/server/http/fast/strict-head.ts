@@ -6,7 +6,25 @@
  */
 import type { PROXY_HEADERS } from '../../../platform/http/access.ts'
 import { BROWSER_AGENT, type HeaderName } from '../../../platform/http/head.ts'
-import { repeatedText } from './repeated-text.ts'
+
+const SLOTS = 64
+const recent: string[] = new Array<string>(SLOTS).fill('')
+
+/**
+ * The Latin-1 text of a header that most requests repeat, such as `Host`. Comparing the bytes with an earlier string is cheaper
+ * than making a new one, which a `Map` would have to hash again.
+ */
+export function repeatedText(bytes: Buffer, from: number, to: number): string {
+  let hash = 0
+  for (let at = from; at < to; at++) hash = (hash * 31 + (bytes[at] as number)) & 0xffff
+  const known = recent[hash % SLOTS] as string
+  let isSame = known.length === to - from
+  for (let at = from; isSame && at < to; at++) isSame = known.charCodeAt(at - from) === bytes[at]
+  if (isSame) return known
+  const text = bytes.toString('latin1', from, to)
+  recent[hash % SLOTS] = text
+  return text
+}
 
 /** Lower than all limits for heads, targets and single headers, so that those need not be checked here. */
 const HEAD_BYTES_MAX = 4096
@@ -154,7 +172,7 @@ function slotOf(length: number, first: number): number {
  * - `incomplete`: valid so far; call `read` again, on a new object, when more bytes have arrived
  * - `unsupported`: not of the strict subset
  */
-export type HeadResult = 'complete' | 'incomplete' | 'unsupported'
+type HeadResult = 'complete' | 'incomplete' | 'unsupported'
 
 /** Returned in place of an offset. */
 const UNSUPPORTED = -1

@@ -1,5 +1,10 @@
 /** The file `<name>.module`, which says which code has computed the state of an attached engine. A repair sets it aside with the state. */
 
+import { createHash } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { createRequire } from 'node:module'
+import { isAbsolute } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { createErrorLog } from '../../../lib/os/error-log.ts'
 import { readIfExists, replaceDurably } from '../../../lib/os/files.ts'
 import type { Logger } from '../../../lib/pure/logger.ts'
@@ -55,4 +60,55 @@ class CodeRecordFile implements CodeRecordStore {
   drained(): Promise<void> {
     return this.#written
   }
+}
+
+// Tells whether the file of an engine, or a file that it imports, has changed.
+
+/** By path. A process loads each file once, so a second import would show no files. */
+const digests = new Map<string, string>()
+
+/** Runs `load`, which imports the file at `path`, and returns its result with the digest of all that it has loaded. */
+export async function withDigest<Loaded>(
+  path: string,
+  load: () => Promise<Loaded>,
+): Promise<{ readonly loaded: Loaded; readonly digest: string }> {
+  const files = new Set([path])
+  const { cache } = createRequire(path)
+  const cached = new Set(Object.keys(cache))
+  const stopWatching = await watchScripts(file => files.add(file))
+  const loaded = await load().finally(stopWatching)
+  // JSON files and native addons are no scripts.
+  for (const file of Object.keys(cache)) if (!cached.has(file)) files.add(file)
+  const digest = digests.get(path) ?? (await digestOf(files))
+  digests.set(path, digest)
+  return { loaded, digest }
+}
+
+/** The inspector is the only interface of Node.js 20 that lists ES modules. A session in the process opens no port. */
+async function watchScripts(onFile: (file: string) => void): Promise<() => void> {
+  if (!process.features.inspector) return () => {}
+  const { Session } = await import('node:inspector')
+  const session = new Session()
+  session.connect()
+  // Reports the scripts that are already loaded, before it returns.
+  session.post('Debugger.enable')
+  session.post('Debugger.setSkipAllPauses', { skip: true })
+  session.on('Debugger.scriptParsed', ({ params: { url } }) => {
+    if (url.startsWith('file:///')) onFile(fileURLToPath(url))
+    else if (isAbsolute(url)) onFile(url)
+  })
+  return () => session.disconnect()
+}
+
+/** Of the contents alone, because hosts keep the same code under different paths. */
+async function digestOf(files: ReadonlySet<string>): Promise<string> {
+  const hashes = new Set<string>()
+  for (const file of files) {
+    // A script may give itself the name of a file that does not exist.
+    const content = await readFile(file).catch(() => '')
+    hashes.add(createHash('sha256').update(content).digest('hex'))
+  }
+  return createHash('sha256')
+    .update([...hashes].sort().join())
+    .digest('hex')
 }

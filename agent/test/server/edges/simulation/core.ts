@@ -16,7 +16,7 @@ import {
   ZERO_POSITION,
 } from '../../../../src/raft/types.ts'
 import type { Applied } from '../../../../src/sdk/engine/state-machine.ts'
-import { blockEnd } from '../../../../src/server/edges/feed/download.ts'
+import { blockEnd } from '../../../../src/server/edges/feed/uplink.ts'
 import type { TreeHost } from '../../../../src/server/edges/links/link-api.ts'
 import { createTreeKey } from '../../../../src/server/edges/roster/keys.ts'
 import { voterFeedEdit } from '../../../../src/server/edges/roster/voter-feeds.ts'

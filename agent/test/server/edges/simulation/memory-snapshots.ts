@@ -1,10 +1,10 @@
 import { hash } from 'node:crypto'
-import { blockEnd } from '../../../../src/server/edges/feed/download.ts'
 import type {
   OpenSnapshot,
   SignedSnapshot,
   SnapshotShelf,
 } from '../../../../src/server/edges/feed/feed-api.ts'
+import { blockEnd } from '../../../../src/server/edges/feed/uplink.ts'
 
 export class MemorySnapshots implements SnapshotShelf {
   #receiving: { readonly snapshot: SignedSnapshot; readonly chunks: Uint8Array[] } | null = null

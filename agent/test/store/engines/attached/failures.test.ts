@@ -6,7 +6,7 @@ import { encodeConfiguration } from '../../../../src/raft/codec.ts'
 import { initialConfiguration } from '../../../../src/raft/configuration.ts'
 import { COMMAND_FAILED } from '../../../../src/sdk/engine/state-machine.ts'
 import type { MemoryMachine } from '../../../../src/sdk/machine/contract/api.ts'
-import { withDigest } from '../../../../src/store/engines/attached/code-digest.ts'
+import { withDigest } from '../../../../src/store/engines/attached/code-record.ts'
 import { MemoryMachineAdapter } from '../../../../src/store/engines/attached/memory-machine-adapter.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'
 

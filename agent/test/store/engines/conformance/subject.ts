@@ -63,21 +63,21 @@ export class Subject {
   /** Creates a state machine in `directory`, which is created, too; null: in memory. */
   create(directory: string | null): Instance {
     if (directory !== null) mkdirSync(directory, { recursive: true })
-    const plugIn = instanceFrom(this.path, this.#exports, { directory })
-    const machine = asStateMachine(plugIn, { directory }) as Machine
+    const instance = instanceFrom(this.path, this.#exports, { directory })
+    const machine = asStateMachine(instance, { directory }) as Machine
     const { queries } = this.data
-    if ('storage' in plugIn && queries.length === 0) {
+    if ('storage' in instance && queries.length === 0) {
       throw new Error(`${this.path} must export queries that show its state, as Uint8Array[]`)
     }
     const digest = async (): Promise<string> => {
       const hash = createHash('sha256')
-      if (!('storage' in plugIn)) hash.update(plugIn.snapshot())
+      if (!('storage' in instance)) hash.update(instance.snapshot())
       for (const query of queries.length > 0 ? queries : [NOTHING]) {
         hash.update(await answerTo(machine, query))
       }
       return hash.digest('hex')
     }
-    return { machine, digest, hasOwnFiles: 'storage' in plugIn }
+    return { machine, digest, hasOwnFiles: 'storage' in instance }
   }
 }
 

@@ -1,4 +1,4 @@
-/** What the lists of features of both halves have in common. */
+/** What the store's and the site manager's lists of features have in common. */
 
 import { type Feature, mount } from '../platform/feature.ts'
 import type { MountedFeature } from '../platform/http/exchange.ts'

@@ -1,19 +1,18 @@
 /**
- * Implements the routes of `/v1/versions` that read earlier versions of keys and roll a prefix
- * back, for `kv log`, `--at` and `kv rollback`. Each handler checks the caller's rights and asks
- * the state machine. Where the state machine cannot answer, it returns a `NoPast` string such as
- * `too-old`, which `refusalFor` turns into an HTTP error. A "moment" is a point in the past, given
- * as a log index or a time.
+ * Implements the routes of `/v1/versions`. The store can keep the earlier values ("versions") of all keys with a prefix.
  *
- * The check functions return a refusal or null, so `a ?? b` runs `b` only if `a` has passed.
- * `checkReservedKeys` protects the keys in which config sync stores nginx's files. A version's
- * provenance is its time, cause and author.
+ * - `kv versions` turns that on and off for a prefix. Its bounds limit the size and the age of its versions. In the state
+ *   machine, a size limit of 0 means that versions are off.
+ * - `kv log`, `--at` and `kv rollback` read versions and roll a prefix back. A "moment" is a log index or a time. Where the
+ *   state machine cannot answer, it returns a `NoPast` string such as `too-old`, which `refusalFor` turns into an HTTP error.
  */
 
 import { bufferOf } from '../../lib/os/buffers.ts'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { recordAfterwards } from '../../platform/history/record.ts'
+import type { Api } from '../../platform/http/exchange.ts'
+import { checkKey } from '../../platform/http/key-names.ts'
 import { originOf } from '../../platform/http/origin.ts'
 import {
   checkOperations,
@@ -24,28 +23,151 @@ import {
 } from '../../platform/http/permissions.ts'
 import { readStateMachine } from '../../platform/http/read-write.ts'
 import { isRefusal, quote, type Refusal, refuse } from '../../platform/http/reply.ts'
-import { checkReservedKeys } from '../../platform/http/reserved-keys.ts'
+import { checkReservedKeys, includesReserved } from '../../platform/http/reserved-keys.ts'
 import type { Request } from '../../platform/http/route.ts'
-import { catchUp } from '../../platform/records.ts'
+import { catchUp, query, type RecordReader, WriteFailed } from '../../platform/records.ts'
 import { proposeKeyWrite } from '../../server/http/key-writes.ts'
 import { parseWholeNumber } from '../../server/http/values.ts'
-import type { Moment } from '../../store/api/kv/command.ts'
+import { encodeCommand, type KvCommand, type Moment } from '../../store/api/kv/command.ts'
 import { DELETE_TREE_KEYS_MAX } from '../../store/api/kv/row.ts'
 import { operation } from '../../store/api/kv/transaction.ts'
+import type { WriteOutcome } from '../../store/api/node-api.ts'
 import type { NoPast, Version } from '../../store/engines/kv/versions/answers.ts'
 import type { Content, Provenance } from '../../store/engines/kv/versions/codec.ts'
 import { type RollbackSummary, summarize } from '../../store/engines/kv/versions/rollback.ts'
+import { type KeepResult, VERSIONED_PREFIXES_MAX } from '../../store/engines/kv/versions/writer.ts'
 import { BY_THE_CLUSTER, type Origin } from '../../types/changes.ts'
 import {
   type ChangePage,
+  DAY_MS,
+  DEFAULT_BOUNDS,
+  type KeepRequest,
   type KeptVersion,
   moment,
   type PastKeys,
+  type PrefixList,
   type RollbackRequest,
   type RolledBack,
+  type VersionedPrefix,
   type VersionPage,
 } from './api-types.ts'
-import { checkNotConfigSync, listPrefixes, parseCommandResult } from './prefixes.ts'
+
+const TOO_MANY_PREFIXES = refuse(
+  409,
+  'CONFLICT',
+  `at most ${VERSIONED_PREFIXES_MAX} prefixes can have versions: replace several of them with one shorter prefix`,
+)
+
+export async function listPrefixes(node: RecordReader): Promise<VersionedPrefix[]> {
+  const { prefixes } = await query(node, { kind: 'versioned-prefixes' })
+  return prefixes
+    .filter(({ bytesMax }) => bytesMax > 0)
+    .map(({ prefix, bytesMax, ageMsMax, bytes, sinceIndex, sinceMs }) => ({
+      prefix: bufferOf(prefix).toString(),
+      maxBytes: bytesMax,
+      maxDays: ageMsMax / DAY_MS,
+      bytes,
+      sinceIndex,
+      since: new Date(sinceMs).toISOString(),
+    }))
+}
+
+export async function enableVersions(request: Request<KeepRequest>): Promise<PrefixList | Refusal> {
+  const { api, body } = request
+  const bytes = Buffer.from(body.prefix)
+  const invalid = checkKey(bytes, api.limits.keyBytesMax) ?? checkNotConfigSync(api, bytes)
+  if (invalid !== null) return invalid
+  await catchUp(api.node)
+  return changeBounds(request, body.prefix, old => ({
+    maxBytes: body.maxBytes ?? (old ?? DEFAULT_BOUNDS).maxBytes,
+    maxDays: body.maxDays ?? (old ?? DEFAULT_BOUNDS).maxDays,
+  }))
+}
+
+export async function disableVersions(
+  request: Request<unknown>,
+  prefix: string,
+): Promise<PrefixList | Refusal> {
+  await catchUp(request.api.node)
+  return changeBounds(request, prefix, () => null)
+}
+
+type Bounds = Pick<VersionedPrefix, 'maxBytes' | 'maxDays'>
+
+/**
+ * Stores a prefix's new bounds if they differ, and records the change in the cluster's history.
+ * @param newBounds returns the new bounds, or null to turn versions off
+ */
+async function changeBounds(
+  request: Request<unknown>,
+  prefix: string,
+  newBounds: (old: Bounds | null) => Bounds | null,
+): Promise<PrefixList | Refusal> {
+  const { node } = request.api
+  const old = (await listPrefixes(node)).find(stored => stored.prefix === prefix)
+  const before = old ? { maxBytes: old.maxBytes, maxDays: old.maxDays } : null
+  const after = newBounds(before)
+  const overlap = before === null ? checkOverlap(request, prefix) : null
+  if (overlap !== null) return overlap
+
+  if (JSON.stringify(before) !== JSON.stringify(after)) {
+    const refusal = await proposeBounds(request, prefix, after)
+    if (refusal !== null) return refusal
+    const objects = [{ kind: 'key-versions', id: prefix, before, after }]
+    const summary = `${after ? 'keeps' : 'dropped the'} versions of the keys below ${prefix}`
+    await recordAfterwards(request.api, { origin: originOf(request), objects, summary })
+  }
+  return { prefixes: await listPrefixes(node) }
+}
+
+async function proposeBounds(
+  request: Request<unknown>,
+  prefix: string,
+  bounds: Bounds | null,
+): Promise<Refusal | null> {
+  const { maxBytes: bytesMax = 0, maxDays = 0 } = bounds ?? {}
+  const command: KvCommand = {
+    kind: 'keep-versions',
+    prefix: Buffer.from(prefix),
+    bytesMax,
+    ageMsMax: maxDays * DAY_MS,
+  }
+  const { result } = parseCommandResult<KeepResult>(
+    await request.api.node.propose(encodeCommand(command)),
+  )
+  if (result === 'done') return null
+
+  // The state machine refuses only an overlap or too many prefixes.
+  return checkOverlap(request, prefix) ?? TOO_MANY_PREFIXES
+}
+
+/**
+ * Refuses a prefix that overlaps `reservedPrefix`, below which config sync stores nginx's files.
+ * Those keys have config sync's own revisions instead of versions.
+ */
+function checkNotConfigSync({ reservedPrefix }: Api, bytes: Uint8Array): Refusal | null {
+  if (!reservedPrefix || !includesReserved([{ kind: 'prefix', bytes }], reservedPrefix)) return null
+  const detail = `the keys below ${bufferOf(reservedPrefix)} are nginx's files, which have revisions instead: see "raft-nginx config-sync log"`
+  return refuse(409, 'CONFLICT', detail)
+}
+
+function checkOverlap({ api }: Request<unknown>, prefix: string): Refusal | null {
+  const other = api.changeFeed.versionedPrefixes.overlapping(Buffer.from(prefix))
+  if (other === null) return null
+  const detail = `${quote(prefix)} overlaps ${quote(bufferOf(other).toString())}, which has versions. They are turned on and off for a whole prefix, and prefixes cannot nest`
+  return refuse(409, 'CONFLICT', detail)
+}
+
+/** Returns the state machine's result of a command about versions. @throws WriteFailed */
+function parseCommandResult<Result>(outcome: WriteOutcome): {
+  result: Result
+  index: number
+} {
+  if (outcome.kind !== 'applied' || outcome.result.kind !== 'done' || !outcome.result.value)
+    throw new WriteFailed(outcome)
+  const result = JSON.parse(bufferOf(outcome.result.value).toString()) as Result
+  return { result, index: outcome.position.index }
+}
 
 /** The default (`usual`) and the maximum number of versions on one page. */
 export const PAGE_VERSIONS = { usual: 20, max: 1_000 } as const
