@@ -75,7 +75,7 @@ function digestOf(text: string): Buffer {
 
 /**
  * Returns true if a request comes from a foreign page (one of another origin) and must be refused. A foreign page may
- * link or redirect to `/ui/`, but must not call the API. The redirect must be allowed because browser.ts opens the page
+ * link or redirect to `/ui/`, but must not call the API. The redirect must be allowed because ui.ts opens the page
  * through a local HTML file.
  */
 function isForeign({ headers, method }: IncomingMessage, path: string): boolean {

@@ -45,7 +45,7 @@ export async function openUi(
   await page.close()
 }
 
-// Opens the cluster's web page in the user's browser, for `raft-nginx ui` (ui.ts).
+// Opens the cluster's web page in the user's browser.
 
 /**
  * Opens the URL if this host has a browser, and ignores all failures. The URL contains a secret,

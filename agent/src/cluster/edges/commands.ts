@@ -1,6 +1,6 @@
 /**
- * Implements `raft-nginx edges`, which lists and removes edges: the gateways that follow the log without being members.
- * `raft-nginx remove` also calls `removeEdge` when it is given a name that does not belong to a member.
+ * Implements `raft-nginx edges`, which lists and removes edges. `raft-nginx remove` also calls `removeEdge` when it is
+ * given a name that does not belong to a member.
  */
 import { did, reportChange } from '../../cli/changes.ts'
 import { parseBody } from '../../cli/client.ts'
@@ -78,7 +78,7 @@ async function requestRemoval(
     return parseBody(await context.client.expect(request))
   } catch (error) {
     // `raft-nginx remove` sends this request for any name that does not belong to a member. If no such edge is listed,
-    // 403 just means that there is nothing to remove: a read replica gets it, because it may remove only members.
+    // 403 just means that there is nothing to remove: a replica gets it, because it may remove only members.
     if (isKnown || !(error instanceof CommandError) || error.status !== 403) throw error
     return { removed: false }
   }

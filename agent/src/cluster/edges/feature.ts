@@ -1,7 +1,7 @@
 /**
- * The feature that manages the roster: the list of the cluster's edges, which are gateways that follow the log without
- * being members. It serves `/v1/edges`, records the keys with which voters sign the log for edges, and tracks the
- * edges' feature level, a number that says which kinds of log entries they can read. edges/edge.ts has the overview.
+ * The feature that manages the roster: the list of the cluster's edges. It serves `/v1/edges`, records the keys with
+ * which voters sign the log for edges, and tracks the edges' feature level, a number that says which kinds of log
+ * entries they can read. server/edges/edge.ts has the overview.
  */
 
 import { untilStopping } from '../../platform/feature.ts'

@@ -1,7 +1,7 @@
 /**
- * Finds out the highest feature level that all edges support. An edge is a gateway that follows the log without being a
- * Raft member. A feature level is a number that says which kinds of log entries a node can read. The leader never
- * raises the cluster's level above the edges' level (node/feature-levels.ts).
+ * Finds out the highest feature level that all edges support. A feature level is a number that says which kinds of log
+ * entries a node can read. The leader never raises the cluster's level above the edges' level
+ * (store/node/feature-levels.ts).
  *
  * While the cluster is below this release's level (`FEATURE_LEVEL`), the leader regularly asks all
  * edges (a survey), and stores their levels in the roster, the list of edges. Because the levels

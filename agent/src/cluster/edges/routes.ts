@@ -1,7 +1,6 @@
 /**
- * Serves `/v1/edges`, which lists, adds and removes edges: the gateways that follow the log without being members. The
- * list of edges is called the roster, and `EdgeRegistry` reads and changes it. Hosts that have a join token are added
- * by cluster/join instead.
+ * Serves `/v1/edges`, which lists, adds and removes edges. The list of edges is called the roster, and `EdgeRegistry`
+ * reads and changes it. Hosts that have a join token are added by cluster/join instead.
  */
 import { z } from 'zod'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'

@@ -1,8 +1,8 @@
 /**
  * Handles the `raft-nginx join` request of a new edge (the "applicant") on a voter's feed port: the port from which
- * edges get the log. An edge is a gateway that is not a Raft member. Because it can join on the feed port, it needs
- * access to no other port of the voters. The connection carries one line of JSON each way. TLS authenticates nobody
- * here: the request is signed with the join token, and the response with the key of the cluster's CA.
+ * edges get the log. Because it can join on the feed port, it needs access to no other port of the voters. The
+ * connection carries one line of JSON each way. TLS authenticates nobody here: the request is signed with the join
+ * token, and the response with the key of the cluster's CA.
  */
 import type { Socket } from 'node:net'
 import { z } from 'zod'

@@ -1,9 +1,8 @@
 /**
- * Handles `raft-nginx join` with a token for edges (gateways that are not Raft members), on a voter. The voter verifies
- * that the host (the "applicant") has the token and its own private key, lets the leader decide, and responds. The host
- * sends two requests:
+ * Handles `raft-nginx join` with a token for edges, on a voter. The voter verifies that the host (the "applicant") has
+ * the token and its own private key, lets the leader decide, and responds. The host sends two requests:
  *
- *     check   The leader picks a free name (edge-admission.ts). The voter connects back to the
+ *     check   The leader picks a free name (admission.ts). The voter connects back to the
  *             host, to see whether other edges could fetch changes from it (its "feed"), and sends
  *             name, voters and settings.
  *     join    Repeats the check with the address of the host's feed. The leader adds the host to
@@ -29,8 +28,9 @@ import {
   edgeApplication,
   edgeVerdicts,
   hasValidEdgeSignature,
-} from './edge-messages.ts'
-import type { ProvenMessage, TokenFacts } from './messages.ts'
+  type ProvenMessage,
+  type TokenFacts,
+} from './messages.ts'
 import {
   askLeader,
   commonWelcome,

@@ -1,8 +1,8 @@
 /**
  * Provides the TLS certificate that an agent presents to the command line on its HTTP port (see
- * `http/operator-tls.ts`).
+ * `server/http/operator-tls.ts`).
  *
- * The node's own certificate is not enough for that. A read replica also has a certificate from the
+ * The node's own certificate is not enough for that. A replica also has a certificate from the
  * cluster's CA, and keeps it after its removal. With that certificate it could pose as a voter, and
  * the command line would send it an admin's token. So a voter uses the CA's key to issue itself a
  * second certificate, with the name `VOTER_URI`, and the command line accepts only certificates

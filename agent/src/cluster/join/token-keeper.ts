@@ -2,7 +2,7 @@
  * Carries out the leader's part of joining: it records, lists and revokes join tokens in the ledger
  * (a small table in Raft's configuration), and adds the hosts that present a token. Voters send
  * these requests (`token-routes.ts`), after they have verified that the joining host has the token.
- * `admission.ts` and `edge-admission.ts` plan the changes. Nothing here needs the CA's key, which a
+ * `admission.ts` plans the changes. Nothing here needs the CA's key, which a
  * new leader may lack.
  *
  * A `join` has up to three steps: `check` changes nothing, `join` adds the host, and `withdraw`
@@ -26,13 +26,15 @@ import {
   type ClusterState,
   listTokens,
   planAdmission,
+  planEdgeAdmissions,
   planTokenCleanup,
   planTokenEntry,
+  usesCountedInStore,
 } from './admission.ts'
-import { planEdgeAdmissions, usesCountedInStore } from './edge-admission.ts'
-import type { EdgeAdmissions, EdgeVerdict } from './edge-messages.ts'
 import {
   type AdmissionRequest,
+  type EdgeAdmissions,
+  type EdgeVerdict,
   shortTokenId,
   type TokenEntry,
   type TokenFacts,

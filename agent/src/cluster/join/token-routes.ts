@@ -8,11 +8,13 @@ import { z } from 'zod'
 import { originOf } from '../../platform/http/origin.ts'
 import { type Request, type RouteOf, route } from '../../platform/http/route.ts'
 import type { NodeId } from '../../raft/types.ts'
-import { EDGE_ADMISSION_PATH, edgeAdmissions, edgeVerdicts } from './edge-messages.ts'
 import {
   ADMISSION_PATH,
   admissionReply,
   admissionRequest,
+  EDGE_ADMISSION_PATH,
+  edgeAdmissions,
+  edgeVerdicts,
   JOIN_TOKENS_PATH,
   tokenEntry,
   tokenList,

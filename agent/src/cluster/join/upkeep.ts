@@ -1,8 +1,8 @@
 /**
  * Runs four background tasks in every agent that has the setting `peer_tls.ca_key`. They renew the
  * node's certificate, fetch the key of the cluster's CA once the node is a voter, delete that key
- * if the node has become a read replica, and save the addresses of the members. `registrar.ts`
- * answers the requests on the other voters.
+ * if the node has become a replica, and save the addresses of the members. `registrar.ts` answers
+ * the requests on the other voters.
  */
 
 import { createPrivateKey, X509Certificate } from 'node:crypto'
@@ -153,9 +153,9 @@ function ownRole({ config, node }: UpkeepOptions): HostRole | null {
 }
 
 /**
- * Deletes the CA's key on a former voter that is now a read replica. To become a replica, a voter is first removed.
- * That removal marks the CA as "exposed" in the ledger (the cluster's replicated records about hosts), because the
- * voter may have kept the key. So the key is deleted only if the CA has that mark.
+ * Deletes the CA's key on a former voter that is now a replica. To become a replica, a voter is first removed. That
+ * removal marks the CA as "exposed" in the ledger (the cluster's replicated records about hosts), because the voter may
+ * have kept the key. So the key is deleted only if the CA has that mark.
  */
 async function dropCaKey(options: UpkeepOptions): Promise<void> {
   const { config, node, files, log } = options

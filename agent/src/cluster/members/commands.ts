@@ -1,6 +1,5 @@
 /**
- * Defines the commands for the cluster itself: `members` and `leader`. They are
- * implemented in cli/.
+ * Defines the commands for the cluster itself: `members` and `leader`.
  */
 
 import { did, reportChange, stateBefore } from '../../cli/changes.ts'
@@ -147,7 +146,7 @@ function checkNewMember(
     members.find(member => member.id === id) ?? members.find(member => member.raftBind === raftBind)
   if (other === undefined) return
 
-  // Adding the same member again is fine. The role `edge` is Raft's name for a read replica.
+  // Adding the same member again is fine. The role `edge` is Raft's name for a replica.
   if (other.id === id && other.raftBind === raftBind && (other.role === 'edge') === isReplica)
     return
   throw failure(

@@ -1,8 +1,7 @@
 /**
  * The feature that serves the routes for membership and leadership, and the status, health and
  * metrics of this node. It also records changes of the members in the history. It needs the roster
- * (`EdgeLookup`), the list of the gateways that are not Raft members ("edges"), so that no new
- * member gets the name of an edge.
+ * (`EdgeLookup`), the list of edges, so that no new member gets the name of an edge.
  */
 
 import { z } from 'zod'

@@ -3,7 +3,7 @@
  * `/v1/cluster/voters`, `/v1/cluster/leader`, and `/join`, with which a node asks to be added.
  * Followers forward changes to the leader.
  *
- * In Raft's configuration, the role `edge` means a read replica. An incarnation identifies the data
+ * In Raft's configuration, the role `edge` means a replica. An incarnation identifies the data
  * directory of a member. The ledger holds the cluster's records about hosts, such as their keys.
  *
  * `raftBind` is the address of a member's Raft port. The web page may call a route with `forPage`,
@@ -300,8 +300,8 @@ async function join(request: Request<NewMember>): Promise<MemberList | Reply | R
   const sender = senderOf(api, request)
   const role = api.peers.hostOf(incoming.socket)?.role ?? 'voter'
   const isSelfJoin = sender?.node === body.id
-  // Decide whether the sender may add other nodes. A voter may. A read replica may if it sends a
-  // token, which http/agent-rights.ts has already checked.
+  // Decide whether the sender may add other nodes. A voter may. A replica may if it sends a token,
+  // which server/http/agent-rights.ts has already checked.
   const mayAdd = role === 'voter' || (role === 'replica' && head.token !== null)
   if (!isSelfJoin && !mayAdd) {
     return refuse(
@@ -441,9 +441,9 @@ function checkNotRunning(request: Request): Refusal | null {
   return isConnected ? MEMBER_CONNECTED : null
 }
 
-// Checks that a new Raft member does not have the name of an edge (a gateway that is not a member).
-// The routes that add members call this check. Names must be unique among members and edges,
-// because labels and `raft-nginx remove` identify a host by its name alone.
+// Checks that a new Raft member does not have the name of an edge. The routes that add members call
+// this check. Names must be unique among members and edges, because labels and `raft-nginx remove`
+// identify a host by its name alone.
 
 /** Looks up an edge by its name in the roster, the list of the cluster's edges. */
 export type EdgeLookup = Pick<Roster, 'get'>

@@ -2,9 +2,9 @@
  * Decides whether a node may add itself to the cluster (`POST /join`, in member-routes.ts). A node
  * with `join` in its configuration sends that request, with its certificate as the only proof.
  *
- * Only a node that has removed itself to repair its log may do so, for one hour, and a read replica
- * not as a voter. The ledger (the cluster's records about hosts) has a `Return` record for such a
- * node. All other nodes must be added by an operator or with a join token.
+ * Only a node that has removed itself to repair its log may do so, for one hour, and a replica not
+ * as a voter. The ledger (the cluster's records about hosts) has a `Return` record for such a node.
+ * All other nodes must be added by an operator or with a join token.
  */
 
 import type { LedgerEdit } from '../../raft/ledger.ts'

@@ -3,9 +3,7 @@
  * Operators, load balancers and nginx itself call them. Features add their own fields to `/status`
  * and their own checks to `/readyz`.
  *
- * A node is quarantined if its data differs from that of the majority. The word "edge" has two
- * meanings here. `status.edge` is set only on a gateway that is not a Raft member. A member with
- * the role `edge` is a read replica.
+ * A node is quarantined if its data differs from that of the majority.
  */
 
 import { z } from 'zod'
@@ -291,7 +289,7 @@ const UNREADY = { description: 'Not ready; the body says why.', content: TEXT }
 
 /**
  * In these routes, a `raw` handler builds the whole reply itself. `fast: ALONE` lets the server's
- * fast path (http/fast) serve the route, but never together with other pipelined requests.
+ * fast path (server/http/fast) serve the route, but never together with other pipelined requests.
  */
 export const STATUS_ROUTES: readonly RouteOf<unknown>[] = [
   route('GET /status', {
@@ -445,9 +443,9 @@ export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/stat
       return { ...status, ...redactedFields, ...(rules && { rules: visibleReport(rules, caller) }) }
     }
 
-    // A member does not pass the caller's token on, since it might travel in plain HTTP. An edge (a
-    // gateway that is not a Raft member) has no rights of its own, so it must pass the token on.
-    // That is safe, because an edge's connection is encrypted.
+    // A member does not pass the caller's token on, since it might travel in plain HTTP. An edge
+    // has no rights of its own, so it must pass the token on. That is safe, because an edge's
+    // connection is encrypted.
     const token = api.node.status().edge ? head.token : null
     const request = { path: '/status', timeoutMs: STATUS_MS, token, parse }
     return askAgent(api.peers.send, member, request).catch(({ message }: MemberFailed) =>

@@ -46,7 +46,7 @@ export async function removeIfPresent(disk: Disk, path: string): Promise<void> {
   }
 }
 
-/** Exists while the state machine in the data directory must not be used. */
+/** Exists while the engine in the data directory must not be used. */
 export const QUARANTINE_FILE = 'quarantine.json'
 
 const hash = z.string().regex(/^[0-9a-f]{1,128}$/)
@@ -62,12 +62,12 @@ const quarantineRecord = z.discriminatedUnion('kind', [
 ])
 
 /**
- * Why the state machine must not be used. `differs`: its state hash differed from that of the majority. `damaged`: a
- * checksum failed while it was running.
+ * Why the engine must not be used. `differs`: its state hash differed from that of the majority. `damaged`: a checksum
+ * failed while it was running.
  */
 export type QuarantineRecord = z.infer<typeof quarantineRecord>
 
-/** Null if the state machine may be used. @throws UnusableData if the file exists but cannot be understood */
+/** Null if the engine may be used. @throws UnusableData if the file exists but cannot be understood */
 export function readQuarantine(disk: Disk, dataDir: string): Promise<QuarantineRecord | null> {
   return readIntact(disk, join(dataDir, QUARANTINE_FILE), quarantineRecord)
 }
@@ -94,8 +94,8 @@ export class QuarantineFile implements QuarantineStore {
 }
 
 /**
- * Records that the running state machine was found damaged, so that the next start repairs it: opening the files alone
- * may not reveal the damage. Synchronous, because the process is about to exit.
+ * Records that the running engine was found damaged, so that the next start repairs it: opening the files alone may not
+ * reveal the damage. Synchronous, because the process is about to exit.
  */
 export function recordDamage(dataDir: string, problem: string): void {
   const text = JSON.stringify({ kind: 'damaged', problem, since: new Date().toISOString() })
@@ -194,7 +194,7 @@ async function readIntact<Value>(disk: Disk, file: string, schema: z.ZodType<Val
 /** What a node still knows about its cluster when its log is lost. */
 export interface KnownCluster {
   readonly id: NodeId
-  /** Membership that the state machine has stored; no members if it cannot be read. */
+  /** Membership that the engine has stored; no members if it cannot be read. */
   readonly configuration: Configuration
   /** from the configuration file */
   readonly nodes: readonly { readonly id: NodeId; readonly address: string }[]

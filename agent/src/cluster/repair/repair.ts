@@ -2,10 +2,10 @@
  * Repairs a node whose own disk is damaged, by fetching the lost data from the other nodes. It runs only before a node
  * starts, and never deletes anything: damaged files are moved to `raft_dir/damaged/`.
  *
- *     main.ts ─► beforeStart       finish an interrupted repair; set aside a state machine known to be wrong
+ *     main.ts ─► beforeStart       finish an interrupted repair; set aside an engine known to be wrong
  *             ─► start the node ── fails ─► afterFailedStart ─► try again
  *                                             │
- *                     state machine damaged ──┴── log damaged
+ *                     engine damaged ─────────┴── log damaged
  *                     set its files aside;        ask the cluster to remove this node (leaveCluster),
  *                     log and vote are intact     then set everything aside and join as a new member
  *
@@ -61,7 +61,7 @@ const STATELESS_FILES =
 export interface RepairPaths {
   readonly dataDir: string
   readonly logDir: string
-  /** how the names of the state machine's files begin: see `dataFilePrefixIn` */
+  /** how the names of the engine's files begin: see `dataFilePrefixIn` */
   readonly stateMachineFiles: () => Promise<string>
   /** names in the data directory that are not the node's data, such as its configuration file and sockets */
   readonly foreignFiles: readonly string[]
@@ -100,9 +100,9 @@ export class Repair {
   }
 
   /**
-   * Must run before any file is opened. Finishes an interrupted repair, and sets the state machine aside if it was found
+   * Must run before any file is opened. Finishes an interrupted repair, and sets the engine aside if it was found
    * damaged or quarantined before.
-   * @throws UnusableData if the state machine is damaged and must not be repaired
+   * @throws UnusableData if the engine is damaged and must not be repaired
    */
   async beforeStart(): Promise<void> {
     const { policy, paths, log } = this.#options
@@ -224,7 +224,7 @@ export async function setEverythingAside(
   return { to, names }
 }
 
-/** Names that never belong to the state machine, although a user-written one may have any name, even `log`. */
+/** Names that never belong to the engine, although a user-written one may have any name, even `log`. */
 const RESERVED_NAMES = [
   'log',
   'snapshots',
@@ -252,7 +252,7 @@ export function damagedPart(error: unknown): DamagedPart | null {
   return error instanceof Error && error.cause !== undefined ? damagedPart(error.cause) : null
 }
 
-/** The membership that the state machine has stored; empty if it cannot be read either. */
+/** The membership that the engine has stored; empty if it cannot be read either. */
 async function storedConfiguration(stateMachine: FailedStart['stateMachine'], identity: Identity) {
   try {
     const { configuration } = await stateMachine.open(identity)
@@ -293,7 +293,7 @@ export function foreignFileNames(config: Config): readonly string[] {
   return paths.filter(path => dirname(path) === raftDir).map(path => basename(path))
 }
 
-/** Whether an error that stopped the node means that the files of its state machine are damaged. */
+/** Whether an error that stopped the node means that the files of its engine are damaged. */
 export function isStateMachineDamage(config: Config, error: unknown): boolean {
   if (config.inMemory || !(error instanceof Error)) return false
   // A damaged snapshot from the leader causes the same error, but its file is in another directory.

@@ -9,7 +9,7 @@
  *     rotation/node/gw2    while the CA is replaced: the next certificate of the member gw2
  *
  * While `rotation/ca` (`CA_ROTATION`) exists, no member is added, and a peer is accepted only with
- * a key that the ledger records for it (`peers/member-keys.ts`).
+ * a key that the ledger records for it (`store/peers/member-keys.ts`).
  */
 import { X509Certificate } from 'node:crypto'
 import { fingerprintOf } from '../../lib/os/key-pairs.ts'

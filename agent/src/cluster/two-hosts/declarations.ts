@@ -5,7 +5,7 @@
  *
  * The declaration is signed with the voter's key, which the removed hosts have in their own
  * ledgers. So they can verify a declaration that arrives over an untrusted path, for example from a
- * read replica, or by plain HTTP.
+ * replica, or by plain HTTP.
  */
 
 import { createPublicKey, hash, sign, verify } from 'node:crypto'

@@ -29,8 +29,7 @@ import {
   takeoverStatus,
 } from './api-types.ts'
 import { createStandingAsker, incarnationDigest, recordedTakeovers } from './declarations.ts'
-import { TakeoverRefused } from './plan.ts'
-import { previewTakeover, type SurvivorOptions, takeOver } from './survivor.ts'
+import { previewTakeover, type SurvivorOptions, TakeoverRefused, takeOver } from './survivor.ts'
 import { TakeoverDetector } from './takeover-detector.ts'
 import { LeadershipHandover, withoutNginxRecorder } from './without-nginx.ts'
 
@@ -109,7 +108,7 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
   routes: ROUTES,
   async start(agent) {
     const { takeover, config, node, engine, identity, ledger, clock } = agent
-    // An edge, which is a gateway outside the Raft cluster, cannot take over. So the feature is off there.
+    // An edge cannot take over. So the feature is off there.
     if (takeover === undefined) return null
     const ask = createStandingAsker(config)
     const options = { agent, takeover, ask }

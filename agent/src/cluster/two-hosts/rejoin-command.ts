@@ -155,9 +155,9 @@ function restartStep(): Step {
   )
 }
 
-// The steps of `raft-nginx rejoin` (rejoin-command.ts) that change the files of a node that a
-// takeover has removed. The node's old data is moved aside, and in a cluster with join tokens it
-// gets a new key and certificate. `via` is the address of a voter of the surviving cluster.
+// The steps of `raft-nginx rejoin` that change the files of a node that a takeover has removed. The
+// node's old data is moved aside, and in a cluster with join tokens it gets a new key and
+// certificate. `via` is the address of a voter of the surviving cluster.
 
 export interface RejoinPlan {
   /** The steps to run before the data is set aside. */

@@ -175,7 +175,7 @@ export class TakeoverDetector {
   #supersedes(candidate: Declaration, { standing, isFromPeer }: StandingReply): boolean {
     const { identity, node, ledger } = this.#options.agent
     const author = node.status().members.find(({ id }) => id === candidate.by)
-    // The role `edge` means a read replica, which cannot take over.
+    // The role `edge` means a replica, which cannot take over.
     if (author === undefined || author.role === 'edge') return false
     if (!candidate.lost.includes(incarnationDigest(identity.incarnation))) return false
     // Ignore a takeover that this node's own ledger (the cluster's replicated records about hosts) already has. In that
@@ -193,8 +193,8 @@ export class TakeoverDetector {
 
   /**
    * Returns the members that may know of a takeover: the voters to which this node cannot connect, and the non-voting
-   * members that refuse its connection. A read replica may refuse the connection because the replica follows a survivor
-   * that this node cannot reach.
+   * members that refuse its connection. A replica may refuse the connection because the replica follows a survivor that
+   * this node cannot reach.
    */
   #missingMembers(): MemberStatus[] {
     const { members, links } = this.#options.agent.node.status()

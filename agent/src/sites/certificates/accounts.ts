@@ -10,33 +10,27 @@
  * A CA is identified by `directory`, the URL of its ACME directory. All CAs use the same account
  * key, which `secretsOf` returns in encrypted form.
  */
+
 import { isDeepStrictEqual } from 'node:util'
 import { oneAtATime } from '../../lib/os/one-at-a-time.ts'
 import { assert } from '../../lib/pure/assert.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
-import type { StoreKey } from '../../platform/key-file.ts'
-import { AcmeClient, locationOf } from './acme.ts'
+import { AcmeClient, locationOf, publicJwk, signedBinding, signedMessage } from './acme.ts'
 import { AcmeProblem, nullIfPermanentRefusal } from './acme-problem.ts'
-import { publicJwk, signedBinding, signedMessage } from './acme-signing.ts'
 import { accountForCa } from './replacing.ts'
 import { nextRetry } from './schedule.ts'
 import {
   type Account,
   type AccountKey,
   type CaAddress,
-  type CertificateStore,
+  type ChangeContext,
   put,
   secretsOf,
 } from './store.ts'
 
-export interface AccountContext {
-  readonly store: CertificateStore
+export interface AccountContext extends ChangeContext {
   /** Aborts the requests to the CA. */
   readonly signal: AbortSignal
-  /** Commits the operations that `plan` returns for the current state of the store. */
-  change(plan: Parameters<CertificateStore['change']>[1]): Promise<void>
-  /** Returns the key that encrypts the private keys in the store. */
-  storeKey(): StoreKey
 }
 
 /** An ACME client that signs with one account key. */
@@ -95,10 +89,8 @@ async function openSession(
 
   const sessionWith = ({ encryptedKey, thumbprint }: AccountKey): AccountSession => {
     const key = context.storeKey().decrypt(encryptedKey)
-    return {
-      acme: new AcmeClient({ authority: { directory, email, ca }, key, signal }),
-      thumbprint,
-    }
+    const acme = new AcmeClient({ authority: { directory, email, ca }, key, signal })
+    return { acme, thumbprint }
   }
   const save = (changes: Partial<Account>) =>
     context.change(state => {
@@ -132,12 +124,8 @@ async function openSession(
   const { termsOfService } = (await currentSession.acme.directory()).meta
   // The URL of the terms is shown to operators, so it is kept only if it is printable ASCII.
   const terms = /^[!-~]{1,500}$/.exec(termsOfService ?? '')?.[0]
-  await save({
-    url: currentSession.acme.account,
-    formerKeys: [],
-    retry: null,
-    ...(terms && { terms }),
-  })
+  const url = currentSession.acme.account
+  await save({ url, formerKeys: [], retry: null, ...(terms && { terms }) })
   return currentSession
 }
 

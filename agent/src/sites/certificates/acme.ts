@@ -5,18 +5,30 @@
  * The order flows of ACME libraries cannot be resumed by another process, and hide `Retry-After`.
  * The X.509 library is slow to load, so import this file on demand.
  */
+
+import { createPrivateKey, createPublicKey, generateKeyPair, type JsonWebKey } from 'node:crypto'
 import type { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
+import { type FlattenedJWS, FlattenedSign } from 'jose'
 import { z } from 'zod'
+import {
+  alternativeNames,
+  COMMON_NAME_MAX,
+  commonName,
+  EXTENSIONS,
+  signRequest,
+} from '../../lib/os/certificate-builder.ts'
 import { sendRequest, targetOf } from '../../lib/os/http-request.ts'
+import { createKeyPair, keyText } from '../../lib/os/key-pairs.ts'
 import { VERSION } from '../../lib/os/package-files.ts'
 import { agentFor, proxyFor } from '../../lib/os/proxy.ts'
 import { isUnknownCa } from '../../lib/os/trusted-roots.ts'
 import { AuthorityKeyIdentifierExtension, X509Certificate } from '../../lib/os/x509.ts'
+import { pauseAfter } from '../../lib/pure/backoff.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { AcmeProblem, type AcmeResponse, nullIfPermanentRefusal } from './acme-problem.ts'
-import { signedMessage } from './acme-signing.ts'
 import type { CaAddress } from './store.ts'
 
 const REQUEST_MS = 60_000
@@ -25,7 +37,7 @@ const RESPONSE_BYTES_MAX = 1024 * 1024
 const BAD_NONCES_MAX = 30
 /** A request is retried for at most this long. After that the caller gets the error. */
 const RETRY_FOR_MS = 8_000
-const FIRST_PAUSE_MS = 250
+const PAUSES = { firstMs: 250, maxMs: RETRY_FOR_MS }
 /** Idle connections are closed after this time, because some servers close them after 5 s. */
 const IDLE_MS = 4_000
 const PROXY_REFUSED = 407
@@ -125,10 +137,8 @@ export class AcmeClient {
     // request.
     const isSafeToRetry = ({ status, mayBeLag }: AcmeProblem) =>
       (mayLag && mayBeLag) || (payload === null && status >= 500 && status !== 501)
-    return (await this.#withRetries(
-      () => this.#sendSigned(url, payload),
-      isSafeToRetry,
-    )) as AcmeResponse<Body>
+    const send = () => this.#sendSigned(url, payload)
+    return (await this.#withRetries(send, isSafeToRetry)) as AcmeResponse<Body>
   }
 
   /** Calls `send`, and retries with growing pauses after a safe error or a short rate limit. */
@@ -136,13 +146,13 @@ export class AcmeClient {
     send: () => Promise<AcmeResponse>,
     isSafeToRetry: (problem: AcmeProblem) => boolean,
   ): Promise<AcmeResponse> {
-    for (let pauseMs = FIRST_PAUSE_MS, leftMs = RETRY_FOR_MS; ; pauseMs *= 2) {
+    for (let failures = 1, leftMs = RETRY_FOR_MS; ; failures++) {
       try {
         return await send()
       } catch (error) {
         if (!(error instanceof AcmeProblem)) throw error
         const isBusy = error.isRateLimit && error.retryAfterMs !== null
-        const waitMs = Math.max(pauseMs, error.retryAfterMs ?? 0)
+        const waitMs = Math.max(pauseAfter(failures, PAUSES), error.retryAfterMs ?? 0)
         leftMs -= waitMs
         if (leftMs < 0 || !(isBusy || isSafeToRetry(error))) throw error
         await sleep(waitMs, undefined, { signal: this.#signal })
@@ -226,4 +236,71 @@ export function renewalId(chain: string): string | null {
   const serial = leaf.serialNumber.replace(/^(?=[89a-f])/i, '00')
   const encode = (hex: string) => Buffer.from(hex, 'hex').toString('base64url')
   return keyId ? `${encode(keyId)}.${encode(serial)}` : null
+}
+
+// Makes what an ACME CA wants signed: messages (JWS, RFC 8555, 6.2) and certificate signing requests.
+// All keys are private keys in PEM.
+
+const RSA_BITS = 2048
+/** The signature algorithm for each curve (RFC 7518, 3.1). */
+const ALGORITHMS: Readonly<Record<string, string>> = {
+  'P-256': 'ES256',
+  'P-384': 'ES384',
+  'P-521': 'ES512',
+}
+
+interface MessageHeader {
+  readonly url: string
+  readonly nonce?: string
+  /** The account's URL. Without it, the message carries the public key. */
+  readonly kid?: string | null
+}
+
+/** @param payload null gives the empty payload of POST-as-GET */
+export function signedMessage(
+  key: string,
+  { kid, ...header }: MessageHeader,
+  payload: object | null,
+): Promise<FlattenedJWS> {
+  return new FlattenedSign(Buffer.from(payload === null ? '' : JSON.stringify(payload)))
+    .setProtectedHeader({
+      alg: algorithmOf(key),
+      ...header,
+      ...(kid ? { kid } : { jwk: publicJwk(key) }),
+    })
+    .sign(createPrivateKey(key))
+}
+
+/** Proves that the key belongs to a customer of the CA (RFC 8555, 7.3.4). `hmacKey` is in base64 or base64url. */
+export function signedBinding(
+  key: string,
+  url: string,
+  { kid, hmacKey }: { readonly kid: string; readonly hmacKey: string },
+): Promise<FlattenedJWS> {
+  return new FlattenedSign(Buffer.from(JSON.stringify(publicJwk(key))))
+    .setProtectedHeader({ alg: 'HS256', url, kid })
+    .sign(Buffer.from(hmacKey, 'base64'))
+}
+
+export function publicJwk(key: string): JsonWebKey {
+  return createPublicKey(key).export({ format: 'jwk' })
+}
+
+export async function newPrivateKey(type: 'ecdsa' | 'rsa'): Promise<string> {
+  const { privateKey } =
+    type === 'rsa'
+      ? await promisify(generateKeyPair)('rsa', { modulusLength: RSA_BITS })
+      : createKeyPair()
+  return keyText(privateKey)
+}
+
+/** Returns a certificate signing request as DER in base64url. `key` is from `newPrivateKey`. */
+export function signingRequest(names: readonly string[], key: string): string {
+  const name = commonName(names.find(({ length }) => length <= COMMON_NAME_MAX))
+  const extensions = [EXTENSIONS.signsAndEnciphers, alternativeNames(names)]
+  return signRequest({ name, key: createPrivateKey(key) }, extensions).toString('base64url')
+}
+
+function algorithmOf(key: string): string {
+  return ALGORITHMS[publicJwk(key).crv ?? ''] ?? 'RS256'
 }

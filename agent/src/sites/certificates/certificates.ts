@@ -1,7 +1,7 @@
 /**
  * Orders, renews and distributes the TLS certificates of sites. The class `Certificates` connects
  * the parts below, and builds the response for `raft-nginx cert list`. (The agents' own
- * certificates are in `join/`.)
+ * certificates are in `cluster/join/`.)
  *
  *     raft-nginx cert ──► requests.ts ────┐
  *     a key with names ─► name-lists.ts ──┤
@@ -14,7 +14,7 @@
  * cluster job `certificates`. That member runs the due orders concurrently (`order.ts`), revokes
  * certificates (`revoker.ts`), and manages the ACME accounts (`accounts.ts`). Private keys are
  * stored encrypted. The key that encrypts them is in a local file on each member, the "key file".
- * Edges (gateways that are not Raft members) do not have that key: see `edges/sharer.ts`.
+ * Edges do not have that key: see `edges/sharer.ts`.
  *
  * What must never happen: a private key enters the log, a log line or a response without encryption
  * (`platform/key-file.ts`); a crash causes a second certificate; a failed renewal takes the old
@@ -110,16 +110,14 @@ export class Certificates {
     const { node, gather, placement, edgeKey: privateKey } = options
     // `edgeKey` is set only on an edge. An edge serves only the certificates whose private keys
     // have been shared with it.
-    this.local = privateKey
-      ? new EdgeCertificateStore({
-          name: node.status().id,
-          privateKey,
-          offers: options.offers,
-          store: this.store,
-          node,
-          feed,
-        })
-      : this.store
+    const sources = {
+      name: node.status().id,
+      offers: options.offers,
+      store: this.store,
+      node,
+      feed,
+    }
+    this.local = privateKey ? new EdgeCertificateStore({ ...sources, privateKey }) : this.store
     this.gateway = new LocalGateway(options, this.local)
     this.#lists = new NameLists(this.store, trust)
 
@@ -246,12 +244,8 @@ export class Certificates {
 
   /** Runs the due tasks while this member holds the lock. Every write checks the lock. */
   #runAsLockHolder(lease: JobLease): Promise<void> {
-    const { settings, logger } = this.options
-    const writeWithHistory = createWriteWithHistory(
-      this.options.node,
-      this.store,
-      CLUSTER_AS_AUTHOR,
-    )
+    const { node, settings, logger } = this.options
+    const writeWithHistory = createWriteWithHistory(node, this.store, CLUSTER_AS_AUTHOR)
     const write: Write = async operations => {
       // `lease.guard` makes the transaction fail unless this member still holds the lock.
       if (await writeWithHistory([lease.guard, ...operations])) return true
@@ -328,8 +322,9 @@ function memberReportsIn(reports: Reports): MemberReport[] {
 
 /** Says why a member has sent no report. */
 function whyNoReport({ reason, detail }: Silence): string {
-  if (reason === 'agent-too-old') return detail
-  return reason === 'agent-error' ? detail : `its agent does not answer: ${detail}`
+  return reason === 'agent-error' || reason === 'agent-too-old'
+    ? detail
+    : `its agent does not answer: ${detail}`
 }
 
 /**

@@ -2,8 +2,6 @@
  * Defines the command `raft-nginx cert` and its subcommands, which manage the TLS certificates of
  * sites. Most of them send a request to the cluster, wait until the gateways serve the result, and
  * print it. The helpers are in `cli/`.
- *
- * `did(context, 'order')` gives "ordered", or "would order" with `--preview`.
  */
 import { existsSync } from 'node:fs'
 import { Option } from 'commander'
@@ -14,11 +12,13 @@ import { type Context, formatTable, printResult, secondsOption } from '../../cli
 import { keyText } from '../../lib/os/key-pairs.ts'
 import type { CertificateList, RemovedName, RootInfo } from './api-types.ts'
 import {
+  awaitLateGateways,
   awaitServed,
   fetchList,
   fetchListForName,
   notVisibleYetError,
   postChange,
+  requireActiveOnGateways,
   type WaitOptions,
 } from './cli/cluster.ts'
 import { readCertificates, readImportFiles, readText } from './cli/input-files.ts'
@@ -31,7 +31,6 @@ import {
   previewRemoval,
   requireCertificate,
 } from './cli/preview.ts'
-import { awaitLateGateways, requireActiveOnGateways } from './cli/reloads.ts'
 import { revoke } from './cli/revoke.ts'
 import { runTrialCommand } from './cli/trial.ts'
 import { type IssueRequest, ROOT_PATH, revokeRequest } from './messages.ts'
@@ -100,7 +99,7 @@ export function addCertCommands(program: Command): void {
   cert
     .command('list')
     .description('show names, issuer, days left, and the gateways that serve each certificate')
-    .reads(async context => printList(context, await fetchList(context)))
+    .reads(printList)
 
   cert
     .command('show')
@@ -191,7 +190,7 @@ function withWaitOptions(command: Command): Command {
 /** Checks the options of `cert add`, and builds the body of its request. */
 async function buildIssueRequest(
   names: string[],
-  options: Omit<IssueOptions, keyof WaitOptions>,
+  options: Omit<IssueOptions, keyof WaitOptions | 'trial'>,
 ): Promise<object> {
   const { fromKey, agreeTos, directoryCa, eabKid, eabKeyFile } = options
   const { email, directory, dns, keyType, profile } = options
@@ -258,10 +257,8 @@ async function importFiles(
   { passphraseFile }: { readonly passphraseFile?: string },
 ): Promise<void> {
   const { checks } = context
-  const { pair, warnings, strictWarnings, missingIssuer } = await readImportFiles(
-    files,
-    passphraseFile,
-  )
+  const found = await readImportFiles(files, passphraseFile)
+  const { pair, warnings, strictWarnings, missingIssuer } = found
   // The `strictWarnings` are errors in strict mode. The other warnings are only printed.
   checks.warn(warnings)
   await checks.warnOrRefuse(strictWarnings)
@@ -280,20 +277,15 @@ async function importFiles(
   const stored = await fetchListForName(context, name)
   if (stored === null) throw notVisibleYetError(name)
 
-  const list = await awaitLateGateways(stored, () => fetchListForName(context, name))
+  const list = await awaitLateGateways(context, name, stored)
   const [after] = list.certificates
   // Another client has already removed the certificate.
   if (after === undefined)
     return reportWithList(context, `imported a certificate for ${name}`, list)
 
   const before = certificates.find(certificate => certificate.name === name)
-  reportWithList(
-    context,
-    reply.isNewChain
-      ? `imported another chain for the certificate ${name}`
-      : importText(context, before, after),
-    list,
-  )
+  const newChain = `imported another chain for the certificate ${name}`
+  reportWithList(context, reply.isNewChain ? newChain : importText(context, before, after), list)
   if (before) context.stderr.write(lossesText(before, after))
   requireActiveOnGateways(list)
 }
@@ -317,11 +309,8 @@ async function renew(context: Context, name: string, options: WaitOptions): Prom
     return reportChange(context, { summary: [line] })
   }
 
-  const list = await awaitServed(
-    context,
-    (await postChange(context, 'renew', { name })).name,
-    options,
-  )
+  const reply = await postChange(context, 'renew', { name })
+  const list = await awaitServed(context, reply.name, options)
   reportWithList(context, line, list)
   if (options.wait) requireActiveOnGateways(list)
 }
@@ -339,14 +328,11 @@ async function remove(
   const before = context.preview ? await fetchList(context) : null
   if (before) await checkScopes(context, before.certificates, name ? [name] : [])
 
-  const {
-    name: removed,
-    replacesKeys,
-    site,
-  }: RemovedName = before
+  const reply: RemovedName = before
     ? previewRemoval(before, { name, list: listKey })
     : await postChange(context, 'remove', { name, list: listKey })
 
+  const { name: removed, replacesKeys, site } = reply
   const line = listKey
     ? `${did(context, 'stop')} following the key ${removed}; its certificates stay, but are not renewed`
     : `${did(context, 'remove')} the certificate ${removed} and its private key`
@@ -359,13 +345,11 @@ async function remove(
 
   // A gateway that reads the certificate from a file serves it until nginx is reloaded.
   const stored = context.preview || listKey ? null : await fetchListForName(context, removed)
-  if (stored)
-    requireActiveOnGateways(
-      await awaitLateGateways(stored, () => fetchListForName(context, removed)),
-    )
+  if (stored) requireActiveOnGateways(await awaitLateGateways(context, removed, stored))
 }
 
-function printList(context: Context, list: CertificateList): void {
+async function printList(context: Context): Promise<void> {
+  const list = await fetchList(context)
   printResult(context, list, listText(list))
 }
 

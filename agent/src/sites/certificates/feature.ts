@@ -9,17 +9,15 @@ import type { Metrics } from '../../platform/metrics.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Feature } from '../feature.ts'
 import { Certificates } from './certificates.ts'
-import { createPlacementReader } from './edges/placement.ts'
 import { KeySharer } from './edges/sharer.ts'
 import { CertificateFiller } from './filler.ts'
 import { certificatesStatusField } from './problems.ts'
 import { CERTIFICATE_ROUTES, type CertificateService } from './routes.ts'
 import { SiteCertificateReconciler } from './sites/site-certificates.ts'
-import { storedSites } from './sites/stored-sites.ts'
+import { createPlacementReader, storedSites } from './sites/stored-sites.ts'
 import type { Certificate } from './store.ts'
 
-export { sharedMachineKey, storeKeyId } from './machine-secrets.ts'
-export { SiteSecrets } from './site-secrets.ts'
+export { SiteSecrets, sharedMachineKey, storeKeyId } from './site-secrets.ts'
 export type { CertificateService, SiteCertificateReconciler }
 
 export interface Needs {
@@ -29,8 +27,8 @@ export interface Needs {
 export const CERTIFICATES: Feature<CertificateService, Needs> = {
   routes: CERTIFICATE_ROUTES,
   start(agent, { rules }) {
-    const { config, engine, node, peers, gather, roster, tokens, clock, logger } = agent
-    // The kind `keys` is the key-value state machine. With any other, the feature is off.
+    const { config, engine, node, gather, roster, tokens, clock, logger } = agent
+    // The feature needs the key-value engine.
     if (engine.kind !== 'keys' || rules === null) return null
 
     const { certificates: settings, edge, structure } = config
@@ -43,28 +41,13 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     // The placement says which gateways serve which sites.
     const placement = createPlacementReader(rules)
 
-    const certificates = new Certificates(
-      {
-        settings,
-        node,
-        offers: agent.store,
-        gather,
-        placement,
-        sendToPeer: peers.send,
-        fill,
-        edgeKey,
-        clock,
-        logger,
-      },
-      engine.changes,
-      {
-        // `cert add --from-key` reads host names from a key of the store. That key is "open" if a
-        // request without a token may write it.
-        isOpen(key) {
-          return tokens.rightsWithoutToken('client').rules.mayWrite(Buffer.from(key))
-        },
-      },
-    )
+    const services = { node, gather, clock, logger, offers: agent.store }
+    const options = { ...services, settings, placement, fill, edgeKey }
+    const certificates = new Certificates(options, engine.changes, {
+      // `cert add --from-key` reads host names from a key of the store. That key is "open" if a
+      // request without a token may write it.
+      isOpen: key => tokens.rightsWithoutToken('client').rules.mayWrite(Buffer.from(key)),
+    })
     certificates.start()
 
     // `SiteCertificateReconciler` requests and releases certificates as sites are added and
@@ -73,12 +56,8 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     // The internal CA issues a new site's certificate within moments. The compiler waits for that
     // certificate, so that site and certificate reach nginx with a single reload.
     certificates.gateway.source.isComing = () => sites.isIssuing()
-    untilStopping(
-      agent,
-      sites.start(),
-      () => certificates.stop(),
-      () => filler?.stop(),
-    )
+    untilStopping(agent, sites.start(), () => certificates.stop())
+    if (filler) untilStopping(agent, () => filler.stop())
 
     // Only members can decrypt the stored private keys, so only they can encrypt them again for the
     // edges.
@@ -86,10 +65,9 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
       const sharer = new KeySharer({ certificates, roster, placement, feed: engine.changes })
       untilStopping(agent, sharer.start())
     }
-    // `structure` is the name of config sync in the settings.
     return { certificates, sites, configPrefix: structure.enabled ? structure.prefix : null }
   },
-  off: refuse(501, 'NO_KEYS', 'certificates need the key-value state machine'),
+  off: refuse(501, 'NO_KEYS', 'certificates need the key-value engine'),
   status: {
     field: 'certificates',
     schema: certificatesStatusField,

@@ -11,18 +11,15 @@
  *
  * In njs/src/certificates/, certificates-fill.ts stores the rows, and rows.ts reads them.
  */
+
 import { randomUUID } from 'node:crypto'
 import type { Clock } from '../../lib/os/clock.ts'
+import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import type { StoreKey } from '../../platform/key-file.ts'
 import { FillRefused, MemoryFiller, type Send, splitUpdates } from '../../platform/nginx-memory.ts'
 import type { CertificatesRequest } from '../../types/njs-types.ts'
 import { bestCertificateByHost } from './choice.ts'
-import {
-  accountThumbprintOf,
-  type IssuedCertificate,
-  issuedCertificates,
-  type State,
-} from './store.ts'
+import { accountThumbprintOf, issuedCertificates, type State } from './store.ts'
 
 /**
  * Rows by name. A row is null if its text is not available, as when this host cannot decrypt a
@@ -140,25 +137,16 @@ export function nginxRows(
 ): NginxRows {
   const rows = new Map<string, string | null>()
   const all = issuedCertificates(state)
-  for (const certificate of all)
-    rows.set(`pair ${certificate.name}`, decryptionKey && pairRow(certificate, decryptionKey))
+  for (const { name, chain, encryptedKey } of all) {
+    const key = decryptionKey && parsedOrNull(() => decryptionKey.decrypt(encryptedKey))
+    rows.set(`pair ${name}`, key && `${chain}|${key}`)
+  }
   for (const [host, { name }] of bestCertificateByHost(all, now)) rows.set(`host ${host}`, name)
   for (const [token, value] of httpChallenges(state)) rows.set(`token ${token}`, value)
   // `authorities` are the ACME CAs that the cluster uses.
   if (state.authorities.size > 0) rows.set('account', accountThumbprintOf(state))
   // `#complete` is added last, because rows are sent in this order.
   return rows.set('#complete', isComplete ? '1' : null)
-}
-
-function pairRow(
-  { chain, encryptedKey }: IssuedCertificate,
-  decryptionKey: StoreKey,
-): string | null {
-  try {
-    return `${chain}|${decryptionKey.decrypt(encryptedKey)}`
-  } catch {
-    return null
-  }
 }
 
 /** Returns the responses to the open HTTP-01 challenges, by token. */

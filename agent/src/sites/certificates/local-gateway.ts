@@ -13,20 +13,19 @@
  * In the stored state, `secretsOf` returns the id of the store key and the thumbprint of the ACME
  * account key. `authorities` are the ACME CAs that the cluster uses.
  */
+
 import { createHash, type KeyObject } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import type { Clock } from '../../lib/os/clock.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
-import type { SendToAgent } from '../../platform/agent-client.ts'
 import { keyFromFile, type StoreKey } from '../../platform/key-file.ts'
 import type { Config } from '../../platform/settings/config.ts'
 import { asLogIndex } from '../../raft/types.ts'
 import type { Store, StoreNode } from '../../server/site-manager/interface.ts'
-import { CertificateSource } from './compiled/source.ts'
+import { CertificateSource, type RunningGeneration } from './compiled/source.ts'
 import { httpChallenges, type NginxRows, nginxRows } from './filler.ts'
 import type { FilesReply, FilesRequest, GatewayReport } from './messages.ts'
-import { servedCertificates, whyBehind } from './served.ts'
 import { type CertificateStore, issuedCertificates, secretsOf } from './store.ts'
 
 const KEY_RETRY_MS = 1_000
@@ -59,8 +58,6 @@ export interface LocalOptions {
   readonly node: StoreNode
   /** Writes the key file. */
   readonly offers: Store['store']
-  /** Sends a request to another agent. It is null if the agents do not authenticate each other. */
-  readonly sendToPeer: SendToAgent | null
   /**
    * Makes nginx's zone hold these rows. It is null if nginx has no shared memory.
    * @throws Error for the operator
@@ -260,11 +257,8 @@ export class LocalGateway {
       const now = clock.clusterMs()
       const rows: NginxRows = fill ? nginxRows(state, key, now, this.#hasCaughtUp) : new Map()
       const readable = issuedCertificates(state).filter(({ name }) => rows.get(`pair ${name}`))
-      this.#builtRows = {
-        cacheKey,
-        rows,
-        fingerprints: readable.map(({ fingerprint }) => fingerprint),
-      }
+      const fingerprints = readable.map(({ fingerprint }) => fingerprint)
+      this.#builtRows = { cacheKey, rows, fingerprints }
       if (this.#hasCaughtUp) this.source.offer(state, hasKeyFile, now)
     }
 
@@ -314,4 +308,84 @@ export class LocalGateway {
     const { stalenessMs } = this.#options.node.status()
     return stalenessMs !== null && stalenessMs < STALENESS_MS_MAX
   }
+}
+
+// Works out which certificates this gateway's visitors get. A certificate can reach nginx through
+// shared memory, through the files that the companion of config sync writes, or through the
+// compiler's files (a "generation"). Files take effect only with a reload, so the result also says
+// whether a reload is needed.
+
+export interface CertificateSources {
+  /** The fingerprints in nginx's shared memory, or null if nginx has no shared memory. */
+  readonly memory: readonly string[] | null
+  /** The fingerprints in the files of config sync, or null if no companion reports. */
+  readonly companion: string[] | null
+  /**
+   * The generation that nginx runs, or null if no compiler has reported. Its flags say that the
+   * compiler is still reporting (`isFresh`), that the store has newer certificates (`isBehind`),
+   * and that a `server` block takes its certificates from the store (`isUsed`).
+   */
+  readonly generation: RunningGeneration | null
+}
+
+type ServedReport = Omit<GatewayReport, 'hasKey'>
+
+const NO_SOURCE_TEXT =
+  'nginx has no shared memory, and no compiler reports what it runs: start nginx and raft-nginx-compiler'
+const OLD_FILE_TEXT = 'nginx has an older certificate as a file: start raft-nginx-compiler'
+/** A reload is `due` if the compiler will do it by itself, and `manual` if an operator must. */
+const RELOAD_TEXTS = {
+  due: 'nginx gets the last change with a pending reload: see "raft-nginx status"',
+  manual: 'nginx gets the last change with its next reload: run "raft-nginx rules compile"',
+} as const
+
+/**
+ * Returns the fingerprints of the served certificates, and why nginx lacks the last change, if it
+ * does.
+ */
+export function servedCertificates({
+  memory,
+  companion,
+  generation,
+}: CertificateSources): ServedReport {
+  // nginx serves what its memory holds, except in `server` blocks that read an older certificate
+  // from a file. `displaced` lists the certificates that those blocks should serve.
+  if (memory !== null) {
+    const displaced = new Set(generation?.displaced)
+    const served = memory.filter(fingerprint => !displaced.has(fingerprint))
+    return { served, ...problemAndReload(generation, displaced.size > 0) }
+  }
+
+  // If nginx has no shared memory, and no `server` block uses the compiler's files, then nginx
+  // serves the certificates in the companion's files.
+  if (companion !== null && !generation?.isUsed) return { served: companion, problem: null }
+
+  // If no compiler is reporting, it is unknown what nginx serves.
+  if (!generation?.isFresh) {
+    const affectsVisitors = generation?.isUsed && generation.isBehind
+    return { served: [], problem: NO_SOURCE_TEXT, ...(affectsVisitors && { reload: 'manual' }) }
+  }
+
+  // If the companion writes files too, a certificate counts only if both sets of files have it.
+  const served = generation.served.filter(fingerprint => companion?.includes(fingerprint) ?? true)
+  return { served, ...problemAndReload(generation, true) }
+}
+
+/** Returns why nginx runs outdated certificate files, and what the operator can do about it. */
+function whyBehind({ isFresh, reload }: RunningGeneration): string {
+  return isFresh ? RELOAD_TEXTS[reload === 'auto' ? 'due' : 'manual'] : OLD_FILE_TEXT
+}
+
+/**
+ * Returns the generation's problem, and the kind of reload that it needs, if any.
+ * @param affectsVisitors whether visitors notice if the generation is behind
+ */
+function problemAndReload(
+  generation: RunningGeneration | null,
+  affectsVisitors: boolean,
+): Omit<ServedReport, 'served'> {
+  if (!generation?.isBehind || !affectsVisitors) return { problem: generation?.problem ?? null }
+  if (!generation.isFresh) return { problem: OLD_FILE_TEXT, reload: 'manual' }
+  const reload = generation.reload === 'auto' ? 'due' : 'manual'
+  return { problem: RELOAD_TEXTS[reload], ...(generation.isUsed && { reload }) }
 }

@@ -125,3 +125,17 @@ export const filesReply = z.object({
     .describe('Null if the certificates have not changed since the digest `known`.'),
 })
 export type FilesReply = z.infer<typeof filesReply>
+
+// The leader and `--preview` refuse in the same words.
+
+export function noSuchKeyText(key: string): string {
+  return `there is no key ${key} in the key-value store: first store the host names there with "raft-nginx kv set"`
+}
+
+export function notFollowedText(key: string): string {
+  return `no certificates are issued for names in the store key ${key}: see "raft-nginx cert list"`
+}
+
+export function notRenewedText(name: string): string {
+  return `${name} cannot be renewed, because the cluster does not order it from a CA: import a newer certificate, or use "cert add"`
+}

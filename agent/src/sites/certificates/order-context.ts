@@ -6,6 +6,7 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { pauseAfter } from '../../lib/pure/backoff.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 import type { AccountContext } from './accounts.ts'
@@ -21,10 +22,10 @@ import type { Order, WantedCertificate } from './store.ts'
  */
 const POLL_TIMEOUT_MS = 120_000
 /**
- * The pause between polls doubles from `first` to `max`. A `Retry-After` header is obeyed up to
+ * The pause between polls doubles from `firstMs` to `maxMs`. A `Retry-After` header is obeyed up to
  * `askedMax`, because some CAs ask for a wait of a day and then issue within a minute.
  */
-const POLL_MS = { first: 100, max: 5_000, askedMax: 60_000 }
+const POLL_MS = { firstMs: 100, maxMs: 5_000, askedMax: 60_000 }
 
 interface Resource {
   readonly status: string
@@ -123,12 +124,13 @@ export async function poll<Body>(
   check: (body: Body) => Promise<string | null> | string | null,
 ): Promise<Body> {
   const deadline = performance.now() + POLL_TIMEOUT_MS
-  for (let pauseMs = POLL_MS.first; ; pauseMs = Math.min(2 * pauseMs, POLL_MS.max)) {
+  for (let polls = 1; ; polls++) {
     const response = await acme.post<Body>(url)
     const awaited = await check(response.data)
     if (awaited === null) return response.data
 
-    const waitMs = Math.max(pauseMs, Math.min(retryAfterMs(response) ?? 0, POLL_MS.askedMax))
+    const askedMs = Math.min(retryAfterMs(response) ?? 0, POLL_MS.askedMax)
+    const waitMs = Math.max(pauseAfter(polls, POLL_MS), askedMs)
     if (performance.now() + waitMs > deadline) throw new Error(awaited)
     await sleep(waitMs, undefined, { signal })
   }

@@ -11,9 +11,8 @@
 
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
-import { type AcmeClient, locationOf } from './acme.ts'
+import { type AcmeClient, locationOf, newPrivateKey, signingRequest } from './acme.ts'
 import { AcmeProblem, nullIfPermanentRefusal } from './acme-problem.ts'
-import { newPrivateKey, signingRequest } from './acme-signing.ts'
 import {
   type DecryptedOrder,
   type OrderContext,
@@ -25,8 +24,6 @@ import {
 } from './order-context.ts'
 import { type KeyPair, readKeyPair } from './pem.ts'
 import { validate, whyInvalid } from './validation.ts'
-
-export { httpAdvice } from './validation.ts'
 
 /** `findLostOrder` reads at most this many pages of the account's orders, and this many orders. */
 const LOST_ORDER_REQUESTS = 50

@@ -11,6 +11,7 @@ import { pemOf } from '../../lib/os/certificate-builder.ts'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
 import { keyText } from '../../lib/os/key-pairs.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
+import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import type { StoreKey } from '../../platform/key-file.ts'
 import { normalName } from '../model/host-names.ts'
 import { buildChain } from './import/chain.ts'
@@ -45,19 +46,15 @@ export function readKeyPair(text: string, withAddresses = false): KeyPair {
 
   const chain = buildChain(leaf, all).join('')
   checkUsable(chain, key)
-  return pairOf(leaf, chain, key, namesIn(leaf, withAddresses))
+  return uncheckedPair(chain, key, namesIn(leaf, withAddresses), leaf)
 }
 
-/** Builds the pair for a certificate that this agent has just signed, without checking it. */
-export function uncheckedPair(chain: string, key: KeyObject, names: readonly string[]): KeyPair {
-  return pairOf(new X509Certificate(chain), chain, key, names)
-}
-
-function pairOf(
-  leaf: X509Certificate,
+/** Builds a pair without checking it, as for a certificate that this agent has just signed. */
+export function uncheckedPair(
   chain: string,
   key: KeyObject,
   names: readonly string[],
+  leaf: X509Certificate = new X509Certificate(chain),
 ): KeyPair {
   const issuerField = (name: string) =>
     new RegExp(`^${name}=(.*)`, 'm').exec(leaf.issuer)?.[1] ?? []
@@ -65,7 +62,7 @@ function pairOf(
     names,
     chain,
     key,
-    fingerprint: shortFingerprintOf(leaf),
+    fingerprint: leaf.fingerprint256.replaceAll(':', '').slice(0, 24),
     issuer: ['O', 'CN'].flatMap(issuerField).join(' '),
     serial: leaf.serialNumber,
     notBefore: Date.parse(leaf.validFrom),
@@ -79,12 +76,8 @@ export function encryptKeyPair(
   encryptionKey: StoreKey,
   origin: IssuedCertificate['origin'],
 ): IssuedCertificate {
-  return {
-    ...rest,
-    encryptedKey: encryptionKey.encrypt(keyPemForNginx(key)),
-    storedAt: clusterClock.ms(),
-    origin,
-  }
+  const encryptedKey = encryptionKey.encrypt(keyPemForNginx(key))
+  return { ...rest, encryptedKey, storedAt: clusterClock.ms(), origin }
 }
 
 /**
@@ -94,10 +87,6 @@ export function encryptKeyPair(
 export function keyPemForNginx(key: KeyObject): string {
   if (key.asymmetricKeyType !== 'ec') return keyText(key)
   return key.export({ type: 'sec1', format: 'pem' }).toString()
-}
-
-function shortFingerprintOf({ fingerprint256 }: X509Certificate): string {
-  return fingerprint256.replaceAll(':', '').slice(0, 24)
 }
 
 /**
@@ -112,11 +101,9 @@ export function certificatesIn(text: string): X509Certificate[] {
   if (blocks.length === 0) throw new Error('there is no certificate (BEGIN CERTIFICATE)')
 
   return blocks.map((block, index) => {
-    try {
-      return new X509Certificate(block)
-    } catch {
-      throw new Error(`certificate ${index + 1} of ${blocks.length} is damaged`)
-    }
+    const certificate = parsedOrNull(() => new X509Certificate(block))
+    if (certificate !== null) return certificate
+    throw new Error(`certificate ${index + 1} of ${blocks.length} is damaged`)
   })
 }
 

@@ -6,7 +6,9 @@
  * In a certificate's record, `issued` is the current certificate, and `failure` is the error of the
  * last order. `wanted` is set if the cluster orders and renews the certificate.
  */
+
 import { z } from 'zod'
+import { timeText } from '../../lib/os/clock.ts'
 import type { FeatureProblem } from '../../types/problems.ts'
 import { FURTHER } from '../model/problems.ts'
 import type { Certificate } from './store.ts'
@@ -37,18 +39,17 @@ const LISTED_MAX = 10
  */
 const EXPIRING_FRACTION = 1 / 6
 const EXPIRING_MS_MAX = 30 * 86_400_000
+type Description = Pick<FeatureProblem, 'risk' | 'remedy'>
+
 const LIST_COMMAND = '"raft-nginx cert list"'
 
 export function certificateProblems(
   certificates: Iterable<CertificateState>,
   nowMs: number,
 ): FeatureProblem[] {
-  const failing: CertificateState[] = []
-  const expiring: CertificateState[] = []
-  for (const certificate of certificates) {
-    if (certificate.wanted && certificate.failure) failing.push(certificate)
-    if (isExpiring(certificate, nowMs)) expiring.push(certificate)
-  }
+  const all = [...certificates]
+  const failing = all.filter(({ wanted, failure }) => wanted && failure)
+  const expiring = all.filter(certificate => isExpiring(certificate, nowMs))
 
   return [
     ...problemsOfKind('fails', failing, describeFailure),
@@ -67,7 +68,7 @@ function isExpiring({ issued, isLeftOver }: CertificateState, nowMs: number): bo
 function problemsOfKind(
   kind: 'fails' | 'expires',
   certificates: readonly CertificateState[],
-  describe: (certificate: CertificateState) => Pick<FeatureProblem, 'risk' | 'remedy'>,
+  describe: (certificate: CertificateState) => Description,
 ): FeatureProblem[] {
   const first = certificates.slice(0, LISTED_MAX).map(certificate => ({
     name: `${kind}/${certificate.name}`,
@@ -83,25 +84,17 @@ function problemsOfKind(
   return [...first, { name: `${kind}/${FURTHER}`, subject: FURTHER, risk, remedy }]
 }
 
-function describeFailure({
-  name,
-  issued,
-  failure,
-}: CertificateState): Pick<FeatureProblem, 'risk' | 'remedy'> {
+function describeFailure({ name, issued, failure }: CertificateState): Description {
   return {
     risk: `the certificate ${name} cannot be ${issued ? 'renewed' : 'ordered'}: ${failure?.message}`,
     remedy: `Fix what this error names. The cluster then tries again by itself, and ${LIST_COMMAND} says when`,
   }
 }
 
-function describeExpiry(
-  { name, wanted, issued }: CertificateState,
-  nowMs: number,
-): Pick<FeatureProblem, 'risk' | 'remedy'> {
+function describeExpiry({ name, wanted, issued }: CertificateState, nowMs: number): Description {
   const notAfter = issued?.notAfter ?? 0
-  const time = new Date(notAfter).toISOString().replace(/\.\d+/, '')
   return {
-    risk: `the certificate ${name} ${notAfter <= nowMs ? 'expired' : 'expires'} at ${time}`,
+    risk: `the certificate ${name} ${notAfter <= nowMs ? 'expired' : 'expires'} at ${timeText(notAfter)}`,
     remedy: wanted
       ? `${LIST_COMMAND} says why it is not renewed`
       : 'The cluster does not renew it. Import a newer one with "raft-nginx cert import"',

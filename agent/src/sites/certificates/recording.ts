@@ -12,6 +12,7 @@ import { BY_THE_CLUSTER, type ChangedObject } from '../../types/changes.ts'
 import {
   type Certificate,
   type CertificateStore,
+  type ChangeContext,
   decodeRecordWrite,
   type State,
   type Write,
@@ -120,4 +121,18 @@ function summaryOf([object, secondObject]: readonly ChangedObject[]): string | n
   const isNew =
     secondObject === undefined && fingerprint !== undefined && fingerprint !== oldFingerprint
   return isNew ? `${source} certificate ${object?.id}` : null
+}
+
+interface StoreWithKey {
+  readonly store: CertificateStore
+  readonly gateway: Pick<ChangeContext, 'storeKey'>
+  readonly options: { readonly node: Node }
+}
+
+/** Returns what it takes to change the store in the cluster's own name, or through `write`. */
+export function changeContextOf(
+  { store, gateway, options }: StoreWithKey,
+  write: Write = createWriteWithHistory(options.node, store, CLUSTER_AS_AUTHOR),
+): ChangeContext {
+  return { store, change: plan => store.change(write, plan), storeKey: () => gateway.storeKey() }
 }

@@ -17,17 +17,24 @@ import { StoreKey } from '../../platform/key-file.ts'
 import { ROUTE_OVERRIDE, strictRefusal } from '../../platform/strict.ts'
 import type { Operation } from '../../store/api/kv/transaction.ts'
 import { BadFields } from '../../types/field-errors.ts'
-import { isWildcard } from '../model/host-names.ts'
 import type { ImportedName, RemovedName, RevokedName, TrialInfo } from './api-types.ts'
 import type { Certificates } from './certificates.ts'
 import { bestCertificateByHost, certificateForHost } from './choice.ts'
 import { NO_DNS_HOOK } from './dns-hook.ts'
 import type { readPem } from './import/import.ts'
-import type { IssueRequest, RemoveRequest, RevokeRequest } from './messages.ts'
+import {
+  type IssueRequest,
+  noSuchKeyText,
+  notFollowedText,
+  notRenewedText,
+  type RemoveRequest,
+  type RevokeRequest,
+} from './messages.ts'
 import { parseNameList, whyUntrusted } from './name-lists.ts'
 import { certificatesIn, encryptKeyPair } from './pem.ts'
+import { changeContextOf } from './recording.ts'
 import { accountForCa, newSecrets, revocationWrites } from './replacing.ts'
-import { emptyCertificate, withOrderDueNow, withWanted } from './schedule.ts'
+import { emptyCertificate, usesDns, withOrderDueNow, withWanted } from './schedule.ts'
 import { defaultDirectory, stagingConflict, trialDirectory } from './staging.ts'
 import {
   type AcmeCa,
@@ -40,6 +47,7 @@ import {
   type State,
   secretsOf,
   type Trial,
+  type WantedCertificate,
   type Write,
 } from './store.ts'
 
@@ -52,7 +60,7 @@ const PEM_BYTES_MAX = 256 * 1024
 const TRIALS_MAX = 100
 
 /** Handles one request. By default it returns the name of the changed certificate or list. */
-export type Action<Body, Result = string> = (
+export type Action<Body, Result = { readonly name: string }> = (
   certificates: Certificates,
   write: Write,
   body: Body,
@@ -69,10 +77,11 @@ export const issue: Action<IssueRequest> = async (certificates, write, request) 
   const earlier = list ? before.lists.get(list) : before.certificates.get(name)?.wanted
   const settings = orderSettingsFor(request, earlier?.settings, before)
 
-  checkDnsHook(certificates, names, settings)
+  const wanted = { names, settings, list: null }
+  checkDnsHook(certificates, wanted)
   for (const hostNames of list ? await namesInList(certificates, list) : [names]) {
     // A certificate from a staging CA (a test CA) must not replace one that browsers trust.
-    const conflict = stagingConflict(before, { names: hostNames, settings, list: null })
+    const conflict = stagingConflict(before, { ...wanted, names: hostNames })
     if (conflict !== null) throw new Error(conflict)
   }
 
@@ -81,13 +90,9 @@ export const issue: Action<IssueRequest> = async (certificates, write, request) 
     put('authorities', authority.directory, authority),
     list
       ? put('lists', list, { key: list, settings })
-      : put(
-          'certificates',
-          name,
-          withWanted(storedOrNew(state, name), { names, settings, list: null }),
-        ),
+      : put('certificates', name, withWanted(storedOrNew(state, name), wanted)),
   ])
-  return list ?? name
+  return { name: list ?? name }
 }
 
 /**
@@ -102,13 +107,11 @@ export const startTrial: Action<IssueRequest, TrialInfo> = async (certificates, 
     throw new Error('a trial order takes host names, not a store key that lists them')
 
   const before = await store.read()
-  const realSettings = orderSettingsFor(
-    request,
-    before.certificates.get(name)?.wanted?.settings,
-    before,
-  )
+  const earlier = before.certificates.get(name)?.wanted
+  const realSettings = orderSettingsFor(request, earlier?.settings, before)
   const settings = { ...realSettings, directory: trialDirectory(realSettings.directory) }
-  checkDnsHook(certificates, names, settings)
+  const wanted = { names, settings, list: null }
+  checkDnsHook(certificates, wanted)
 
   // A trial for Let's Encrypt uses its staging CA, which has the same terms of service. So an
   // earlier agreement with the real CA counts. A trial never changes the e-mail address of an
@@ -117,7 +120,6 @@ export const startTrial: Action<IssueRequest, TrialInfo> = async (certificates, 
   const email = hasAgreedToTerms(before, settings.directory) ? undefined : request.email
   await registerAccount(certificates, write, { ...request, ...settings, agreeToTerms, email })
 
-  const wanted = { names, settings, list: null }
   // `round` tells this trial from a later one for the same name.
   const trial = { name, round: randomUUID(), wanted, challenges: [], result: null }
   await store.change(write, state => [...trialEviction(state, name), put('trials', name, trial)])
@@ -162,14 +164,8 @@ export const revoke: Action<RevokeRequest, RevokedName> = async (certificates, w
   return { name, serial }
 }
 
-function checkDnsHook(
-  { options }: Certificates,
-  names: readonly string[],
-  { dns }: OrderSettings,
-): void {
-  if ((dns || names.some(isWildcard)) && options.settings.dnsHook === null) {
-    throw new Error(NO_DNS_HOOK)
-  }
+function checkDnsHook({ options }: Certificates, order: WantedCertificate): void {
+  if (usesDns(order) && options.settings.dnsHook === null) throw new Error(NO_DNS_HOOK)
 }
 
 /** Implements `cert import`. */
@@ -195,16 +191,13 @@ export const importPair: Action<{ pem: string; isStrict?: boolean }, ImportedNam
   // If the import lacks an intermediate certificate, it is taken from the `stored` chains.
   // `replaced` has the chains that visitors get now. They are used to detect an import that would
   // replace a complete chain with an incomplete one.
-  const chosen = bestCertificateByHost(issuedCertificates(before), clusterClock.ms())
+  const now = clusterClock.ms()
+  const chosen = bestCertificateByHost(issuedCertificates(before), now)
   const replaced = [old, ...names.map(host => certificateForHost(chosen, host))].flatMap(
     issued => issued?.chain ?? [],
   )
   const stored = issuedCertificates(before).map(({ chain }) => chain)
-  const { pair, warnings: found } = withStoredIntermediates(
-    given,
-    { stored, replaced },
-    clusterClock.ms(),
-  )
+  const { pair, warnings: found } = withStoredIntermediates(given, { stored, replaced }, now)
   const warnings = [...given.strictWarnings, ...found]
 
   const issued = encryptKeyPair(pair, await ensureStoreKey(certificates, write), 'imported')
@@ -224,11 +217,9 @@ export const renew: Action<{ name: string }> = async ({ store }, write, { name }
     const certificate = requireCertificate(state, name)
     if (certificate.wanted !== null)
       return [put('certificates', name, withOrderDueNow(certificate))]
-    throw new Error(
-      `${name} cannot be renewed, because the cluster does not order it from a CA: import a newer certificate, or use "cert add"`,
-    )
+    throw new Error(notRenewedText(name))
   })
-  return name
+  return { name }
 }
 
 export const remove: Action<RemoveRequest, RemovedName> = async (certificates, write, request) => {
@@ -242,7 +233,8 @@ export const remove: Action<RemoveRequest, RemovedName> = async (certificates, w
   const site = (await store.read()).certificates.get(name)?.wanted?.site
 
   await store.change(write, state => {
-    if (list) return [listRemoval(state, list)]
+    if (list && !state.lists.has(list)) throw new Error(notFollowedText(list))
+    if (list) return [put('lists', list, null)]
     spentMarks = canRotate ? markKeysSpent(state, name) : []
     return [certificateRemoval(state, name), ...spentMarks]
   })
@@ -263,14 +255,6 @@ function markKeysSpent(state: State, name: string): Operation[] {
   const [last, other] = issuedCertificates(state)
   const isLast = secrets !== null && last?.name === name && other === undefined
   return isLast ? [put('secrets', '', { ...secrets, isSpent: true })] : []
-}
-
-function listRemoval({ lists }: State, key: string): Operation {
-  if (!lists.has(key))
-    throw new Error(
-      `no certificates are issued for names in the store key ${key}: see "raft-nginx cert list"`,
-    )
-  return put('lists', key, null)
 }
 
 function certificateRemoval(state: State, name: string): Operation {
@@ -316,10 +300,7 @@ async function namesInList(
   const whyRefused = whyUntrusted(trust, key)
   if (whyRefused !== null) throw new Error(`${key}: ${whyRefused}`)
   const entry = await store.row(key)
-  if (entry === null)
-    throw new Error(
-      `there is no key ${key} in the key-value store: first store the host names there with "raft-nginx kv set"`,
-    )
+  if (entry === null) throw new Error(noSuchKeyText(key))
   const { names, faults } = parseNameList(entry.value)
   if (faults.length > 0) throw new Error(`${key}: ${faults[0]}`)
   return [...names.values()]
@@ -340,7 +321,7 @@ export async function registerAccount(
   write: Write,
   request: Omit<IssueRequest, keyof OrderSettings> & OrderSettings,
 ): Promise<AcmeCa> {
-  const { store, gateway } = certificates
+  const { store } = certificates
   const { directory, profile, email, ca, binding } = request
   const roots = ca === undefined ? null : certificatesIn(ca).join('')
   await ensureStoreKey(certificates, write)
@@ -348,11 +329,8 @@ export async function registerAccount(
   const known = hasAgreedToTerms(store.state, directory)
     ? accountForCa(store.state, directory)
     : undefined
-  const address = {
-    directory,
-    email: email ?? known?.email ?? null,
-    ca: roots ?? known?.ca ?? null,
-  }
+  const stored = { email: null, ca: null, ...known }
+  const address = { directory, email: email ?? stored.email, ca: roots ?? stored.ca }
   // The CA with the latest `usedAt` is the default CA.
   const authority = { ...address, usedAt: clusterClock.ms() }
   const hasSameContact = known?.email === address.email && known.ca === address.ca
@@ -371,16 +349,8 @@ export async function registerAccount(
   }
   checkProfile(profile, Object.keys(meta.profiles ?? {}))
 
-  const { acme } = await openAccount(
-    {
-      store,
-      signal,
-      change: plan => store.change(write, plan),
-      storeKey: () => gateway.storeKey(),
-    },
-    directory,
-    { address, binding, verifiesUrl: true },
-  )
+  const context = { ...changeContextOf(certificates, write), signal }
+  const { acme } = await openAccount(context, directory, { address, binding, verifiesUrl: true })
   if (known && known.email !== address.email) await updateContact(acme)
   return authority
 }

@@ -6,14 +6,15 @@
  * `orderer` is the task's context: the store, the logger, the abort signal, and the queries to the
  * gateways. A revocation's `authorities` are the CAs that may have issued the certificate.
  */
+
 import { X509Certificate } from 'node:crypto'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
-import { waitFor } from '../../lib/os/wait.ts'
+import { pollUntil, waitFor } from '../../lib/os/wait.ts'
 import { POLICIES } from '../model/gateways/policies.ts'
 import { openAccount } from './accounts.ts'
 import { AcmeClient } from './acme.ts'
 import { AcmeProblem } from './acme-problem.ts'
-import { willCatchUp } from './edges/reports.ts'
+import { type EdgeReport, willCatchUp } from './edges/reports.ts'
 import type { OrdererContext } from './order-context.ts'
 import { accountForCa, REASON_CODES } from './replacing.ts'
 import { nextRetry } from './schedule.ts'
@@ -95,17 +96,10 @@ async function awaitReplacement(
  * edge must not be able to block a revocation, because that edge may have been stolen.
  */
 async function awaitEdges({ edgeReports, signal }: OrdererContext, name: string): Promise<void> {
-  await waitFor({
-    first: await edgeReports(),
-    read: edgeReports,
-    // `willCatchUp` says that an edge will get its missing certificates without an operator's help.
-    waitMs: reports =>
-      reports.some(report => willCatchUp(report) && report.lacking?.includes(name))
-        ? EDGES_WAIT_MS
-        : 0,
-    pollMs: POLL_MS,
-    signal,
-  })
+  // `willCatchUp` says that an edge will get its missing certificates without an operator's help.
+  const isComing = (report: EdgeReport) => willCatchUp(report) && report.lacking?.includes(name)
+  const isSettled = async () => !(await edgeReports()).some(isComing)
+  await pollUntil(isSettled, { timeoutMs: EDGES_WAIT_MS, pollMs: POLL_MS, signal })
 }
 
 /**
@@ -116,9 +110,8 @@ async function askAuthorities(orderer: OrdererContext, revocation: Revocation): 
   const { leaf, reason, authorities } = revocation
   const payload = { certificate: new X509Certificate(leaf).raw.toString('base64url'), reason }
   const errors: unknown[] = []
-  for (const signer of authorities.flatMap(authority =>
-    signersAt(orderer, revocation, authority),
-  )) {
+  const signers = authorities.flatMap(authority => signersAt(orderer, revocation, authority))
+  for (const signer of signers) {
     try {
       const acme = await signer()
       const { revokeCert } = await acme.directory()
@@ -154,11 +147,8 @@ function signersAt(
 
   const withCertificateKey = async () => {
     const encrypted = (await store.read()).revocations.get(fingerprint)?.encryptedKey ?? ''
-    return new AcmeClient({
-      authority: address,
-      key: orderer.storeKey().decrypt(encrypted),
-      signal,
-    })
+    const key = orderer.storeKey().decrypt(encrypted)
+    return new AcmeClient({ authority: address, key, signal })
   }
   // If the cluster has no account at this CA, only the certificate's key can sign.
   if (account.url === null && !store.state.authorities.has(directory)) return [withCertificateKey]

@@ -29,6 +29,7 @@ import { BadFields } from '../../types/field-errors.ts'
 import { normalName } from '../model/host-names.ts'
 import {
   certificateList,
+  type ImportedName,
   importedName,
   removedName,
   revokedName,
@@ -37,7 +38,14 @@ import {
   trialInfo,
 } from './api-types.ts'
 import type { Certificates } from './certificates.ts'
-import { CertificateLoss, withLossCheck } from './losses.ts'
+import {
+  CertificateLoss,
+  checkOrder,
+  Forbidden,
+  listVisibleTo,
+  withLossCheck,
+  withScopeCheck,
+} from './guards.ts'
 import {
   CERTIFICATES_PATH,
   FILES_PATH,
@@ -65,9 +73,8 @@ import {
   revoke,
   startTrial,
 } from './requests.ts'
-import { checkOrder, Forbidden, listVisibleTo, withScopeCheck } from './rights.ts'
 import type { SiteCertificateReconciler } from './sites/site-certificates.ts'
-import { rootOf, type Write } from './store.ts'
+import { rootOf } from './store.ts'
 
 export interface CertificateService {
   readonly certificates: Certificates
@@ -86,7 +93,7 @@ const NO_ROOT_TEXT =
   'the cluster has no internal CA yet: it creates one for the first site with an internal name, or with --tls internal'
 
 /**
- * The routes' defaults: they need an admin's token and the key-value state machine, and refuse
+ * The routes' defaults: they need an admin's token and the key-value engine, and refuse
  * requests that come through a gateway.
  */
 const ADMIN = { ...FOR_ADMINS, needsKeys: true, tag: 'cluster' } as const
@@ -122,9 +129,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
       query('consistent', 'Include every acknowledged change. The parameter takes no value.'),
     ],
     reply: { description: 'The certificates, without private keys.', schema: certificateList },
-    responses: {
-      503: { description: 'With `consistent`: there is no leader.' },
-    },
+    responses: { 503: { description: 'With `consistent`: there is no leader.' } },
     examples: [{ name: 'all', status: 200 }],
     async handle({ certificates }, { api, target, caller }) {
       const list = async () => listVisibleTo(caller, await certificates.list())
@@ -166,11 +171,13 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
         status: 409,
       },
     ],
-    handle: (service, request) =>
-      actionHandler<IssueRequest>(async (certificates, write, body) => {
+    handle(service, request) {
+      const checkAndIssue: Action<IssueRequest> = async (certificates, write, body) => {
         checkOrder(request.caller, await certificates.store.read(), body)
         return issue(certificates, write, body)
-      })(service, request),
+      }
+      return perform(checkAndIssue, service, request)
+    },
   }),
   route(`POST ${CERTIFICATES_PATH}/import`, {
     ...CHANGE,
@@ -184,11 +191,9 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     reply: { description: 'Stored.', schema: importedName },
     async handle(service: CertificateService, request) {
       const body = { ...request.body, isStrict: await isStrict(request.api, request.target) }
-      return importPair(
-        service.certificates,
-        await createGuardedWrite(service, request),
-        body,
-      ).catch(refusalForError)
+      const act: Action<unknown, ImportedName> = (certificates, write) =>
+        importPair(certificates, write, body)
+      return perform(act, service, request, { guardsLosses: true })
     },
   }),
   route(`POST ${CERTIFICATES_PATH}/renew`, {
@@ -199,7 +204,10 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     summary: 'Have a certificate renewed now.',
     body: { schema: renewRequest },
     examples: [UNKNOWN_NAME_EXAMPLE],
-    handle: actionHandler(renew, ({ name }) => `asked to renew certificate ${name}`),
+    handle: (service, request) =>
+      perform(renew, service, request, {
+        summary: `asked to renew certificate ${request.body.name}`,
+      }),
   }),
   route(`POST ${CERTIFICATES_PATH}/remove`, {
     ...CHANGE,
@@ -211,10 +219,8 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     body: { schema: removeRequest },
     examples: [UNKNOWN_NAME_EXAMPLE],
     reply: { description: 'Stored.', schema: removedName },
-    handle: async (service: CertificateService, request) =>
-      remove(service.certificates, await createGuardedWrite(service, request), request.body).catch(
-        refusalForError,
-      ),
+    handle: (service: CertificateService, request) =>
+      perform(remove, service, request, { guardsLosses: true }),
   }),
   route(`POST ${CERTIFICATES_PATH}/revoke`, {
     ...CHANGE,
@@ -226,10 +232,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
       description: 'Stored. The list of certificates shows the progress.',
       schema: revokedName,
     },
-    handle: ({ certificates }, request) =>
-      revoke(certificates, createCheckedWrite(certificates, request), request.body).catch(
-        refusalForError,
-      ),
+    handle: (service, request) => perform(revoke, service, request),
   }),
   route(`POST ${TRIAL_PATH}`, {
     ...CHANGE,
@@ -257,16 +260,11 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     async handle({ certificates: { store } }, { api, target }) {
       const refusal = await awaitConsistency(api, LINEARIZABLE)
       if (refusal) return refusal
-      const trial = (await store.read()).trials.get(
-        normalName(target.query.get('name') ?? '') ?? '',
-      )
-      return trial
-        ? describeTrial(trial)
-        : refuse(
-            404,
-            'NOT_FOUND',
-            'there is no such trial order; run "raft-nginx cert add --trial" again',
-          )
+      const name = normalName(target.query.get('name') ?? '') ?? ''
+      const trial = (await store.read()).trials.get(name)
+      const advice = 'run "raft-nginx cert add --trial" again'
+      if (!trial) return refuse(404, 'NOT_FOUND', `there is no such trial order; ${advice}`)
+      return describeTrial(trial)
     },
   }),
   route(`GET ${GATEWAY_PATH}`, {
@@ -277,9 +275,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     summary: 'For agents: the certificates that the nginx of this node has.',
     parameters: [query('index', 'First wait for this log index.', index)],
     reply: { description: 'The report.', schema: gatewayReport },
-    responses: {
-      400: { description: 'The index is not a number.' },
-    },
+    responses: { 400: { description: 'The index is not a number.' } },
     examples: [{ name: 'now', status: 200 }],
     handle({ certificates }, { target }) {
       const index = target.query.get('index') || '0'
@@ -294,9 +290,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     summary: 'For the companion: the certificates that nginx needs as files.',
     body: { schema: filesRequest },
     reply: { description: 'The certificates, with encrypted private keys.', schema: filesReply },
-    responses: {
-      409: { description: 'Config sync is off.' },
-    },
+    responses: { 409: { description: 'Config sync is off.' } },
     examples: [{ name: 'the first request', body: { known: '', served: [] }, status: 200 }],
     // The caller's token must be allowed to read all keys of config sync.
     guard: (service, request) => checkReadAll(request, Buffer.from(service?.configPrefix ?? '')),
@@ -314,9 +308,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     summary: 'For ACME CAs: the response to an HTTP-01 challenge.',
     parameters: [inPath('token', 'The token of the challenge, chosen by the CA.')],
     reply: { description: 'The key authorization.', ...TEXT },
-    responses: {
-      404: { description: 'No order has this token.' },
-    },
+    responses: { 404: { description: 'No order has this token.' } },
     examples: [{ name: 'unknown', target: '/.well-known/acme-challenge/abc', status: 404 }],
     async handle({ certificates }, { api, target }) {
       const text = await certificates.gateway.challengeResponse(target.path.split('/').at(-1) ?? '')
@@ -326,43 +318,6 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
   }),
 ]
 
-/**
- * Turns an action into a route handler that responds with the changed name.
- * @param summary returns the text of the change's entry in the history
- */
-function actionHandler<Body>(act: Action<Body>, summary?: (body: Body) => string) {
-  return ({ certificates }: CertificateService, request: Request<Body>) =>
-    act(
-      certificates,
-      createCheckedWrite(certificates, request, summary?.(request.body)),
-      request.body,
-    ).then(name => ({ name }), refusalForError)
-}
-
-/**
- * Returns a write function that checks the caller's scopes, and records the change in the history.
- */
-function createCheckedWrite({ store }: Certificates, request: Request<unknown>, summary?: string) {
-  const attribution = { origin: originOf(request), ...(summary && { summary }) }
-  return withScopeCheck(
-    request.caller,
-    store,
-    createWriteWithHistory(request.api.node, store, attribution),
-  )
-}
-
-/** Like `createCheckedWrite`, and refuses a loss. The scopes are checked first, because the refusal names sites. */
-async function createGuardedWrite(
-  { certificates: { store }, sites }: CertificateService,
-  request: Request<unknown>,
-): Promise<Write> {
-  const write = createWriteWithHistory(request.api.node, store, { origin: originOf(request) })
-  const guarded = acceptsLosses(request)
-    ? write
-    : withLossCheck(store, await sites.readSites(), write)
-  return withScopeCheck(request.caller, store, guarded)
-}
-
 /** Turns an action's error into a response. A failed write is left to the server's own handling. */
 function refusalForError(error: unknown): Refusal {
   if (error instanceof WriteFailed) throw error
@@ -370,4 +325,24 @@ function refusalForError(error: unknown): Refusal {
   if (error instanceof Forbidden) return refuse(403, 'FORBIDDEN', error.message)
   const errors = error instanceof BadFields ? error.errors : undefined
   return { ...refuse(409, 'CERTIFICATE_REFUSED', messageOf(error)), errors }
+}
+
+/**
+ * Runs an action with a write function that checks the caller's scopes and records the change in the history.
+ * @param summary the text of the change's entry in the history
+ * @param guardsLosses whether to refuse a loss. The scopes are checked first, because that refusal names sites
+ */
+async function perform<Body, Result>(
+  act: Action<Body, Result>,
+  { certificates, sites }: CertificateService,
+  request: Request<Body>,
+  { summary = '', guardsLosses = false } = {},
+): Promise<Result | Refusal> {
+  const { store } = certificates
+  const attribution = { origin: originOf(request), ...(summary && { summary }) }
+  let write = createWriteWithHistory(request.api.node, store, attribution)
+  if (guardsLosses && !acceptsLosses(request))
+    write = withLossCheck(store, await sites.readSites(), write)
+  const checked = withScopeCheck(request.caller, store, write)
+  return act(certificates, checked, request.body).catch(refusalForError)
 }

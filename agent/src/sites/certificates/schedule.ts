@@ -4,10 +4,12 @@
  * `wanted` is what to order, `issued` is the current certificate, and `orderAt` is the time of the
  * next order.
  */
+
 import { randomInt, randomUUID } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
+import { isWildcard } from '../model/host-names.ts'
 import type { Certificate, IssuedCertificate, Retry, State, WantedCertificate } from './store.ts'
 
 const MINUTE_MS = 60_000
@@ -36,6 +38,11 @@ export function withWanted(before: Certificate, wanted: WantedCertificate): Cert
     return { ...(before.failure === null ? before : withOrderDueNow(before)), wanted }
   }
   return { ...emptyCertificate(before.name), issued: before.issued, wanted }
+}
+
+/** Whether the names are proved by DNS-01, and not over HTTP. */
+export function usesDns({ names, settings }: WantedCertificate): boolean {
+  return settings.dns || names.some(isWildcard)
 }
 
 export function isSameRequest(a: WantedCertificate | null, b: WantedCertificate | null): boolean {

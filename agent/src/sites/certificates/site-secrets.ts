@@ -15,13 +15,17 @@ import { X509Certificate } from 'node:crypto'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
 import { fingerprintOf } from '../../lib/os/key-pairs.ts'
 import { keyFromFile, type StoreKey } from '../../platform/key-file.ts'
+import { MACHINE_SECRETS, type SharedKey } from '../../platform/machine-secrets.ts'
 import type { SiteSecrets as Offered, SiteSecretsProgress } from '../../platform/offers.ts'
+import { commit, type RecordNode } from '../../platform/records.ts'
 import type { Operation } from '../../store/api/kv/transaction.ts'
 import type { Item } from '../../types/rotation.ts'
 import type { Certificates } from './certificates.ts'
-import { reencryptMachineKeys } from './machine-secrets.ts'
-import { CLUSTER_AS_AUTHOR, createWriteWithHistory } from './recording.ts'
+import { audiencesOfEdge, audiencesOfMachine } from './edges/audiences.ts'
+import { EdgeCertificateStore } from './edges/opener.ts'
+import { CLUSTER_AS_AUTHOR, changeContextOf, createWriteWithHistory } from './recording.ts'
 import { newAccountKeyWrites, revocationWrites } from './replacing.ts'
+import { ensureStoreKey } from './requests.ts'
 import { emptyCertificate, nextOrderAt, withOrderRestarted } from './schedule.ts'
 import { replaceRoot } from './sites/own-ca.ts'
 import {
@@ -29,7 +33,6 @@ import {
   INTERNAL_CA,
   type IssuedCertificate,
   put,
-  type ReplacedCertificate,
   type Retry,
   recordsIn,
   rootOf,
@@ -43,11 +46,9 @@ const REPLACED_MAX = 2_000
 
 export class SiteSecrets implements Offered {
   readonly #certificates: Certificates
-  readonly #keyFile: string
 
   constructor(certificates: Certificates) {
     this.#certificates = certificates
-    this.#keyFile = certificates.options.settings.keyFile
   }
 
   /**
@@ -55,17 +56,17 @@ export class SiteSecrets implements Offered {
    * the store holds values under both keys, so readers try each key of their key file.
    */
   async reencryptWithKey(id: string): Promise<void> {
-    const key = keyFromFile(this.#keyFile, id)
+    const { node, settings } = this.#certificates.options
+    const key = keyFromFile(settings.keyFile, id)
     await this.#inBatches(state => {
       const secrets = secretsOf(state)
       if (secrets === null) return []
       if (secrets.keyId === id) return reencryptions(state, key)
-      const accountKey = keyFromFile(this.#keyFile, secrets.keyId).decrypt(secrets.encryptedKey)
-      return [
-        [put('secrets', '', { ...secrets, keyId: id, encryptedKey: key.encrypt(accountKey) })],
-      ]
+      const accountKey = keyFromFile(settings.keyFile, secrets.keyId).decrypt(secrets.encryptedKey)
+      const encryptedKey = key.encrypt(accountKey)
+      return [[put('secrets', '', { ...secrets, keyId: id, encryptedKey })]]
     })
-    await reencryptMachineKeys(this.#certificates.options.node, key)
+    await reencryptMachineKeys(node, key)
   }
 
   /** Returns the thumbprint of the account key, or null if the cluster has none. */
@@ -93,14 +94,8 @@ export class SiteSecrets implements Offered {
    * skips the certificates that are already marked
    */
   async replaceSiteKeys(rotationId: string): Promise<void> {
-    const { store, gateway, options } = this.#certificates
-    // This write adds a history entry, with the cluster itself as the author.
-    const write = createWriteWithHistory(options.node, store, CLUSTER_AS_AUTHOR)
     // The internal CA gets its new root first, so that the new root signs the new certificates.
-    await replaceRoot(
-      { store, change: plan => store.change(write, plan), storeKey: () => gateway.storeKey() },
-      rotationId,
-    )
+    await replaceRoot(changeContextOf(this.#certificates), rotationId)
 
     await this.#inBatches(state =>
       [...state.certificates.values()]
@@ -234,9 +229,9 @@ export class SiteSecrets implements Offered {
    * split across transactions.
    */
   async #inBatches(plan: (state: State) => readonly (readonly Operation[])[]): Promise<void> {
-    const { store, options } = this.#certificates
+    const { change } = changeContextOf(this.#certificates)
     for (let hasMore = true; hasMore;) {
-      await store.change(createWriteWithHistory(options.node, store, CLUSTER_AS_AUTHOR), state => {
+      await change(state => {
         const batch = plan(state).slice(0, BATCH).flat()
         hasMore = batch.length > 0
         return batch
@@ -269,12 +264,7 @@ function markAsReplaced({ name, issued }: Certificate): Operation[] {
   // The cluster does not revoke imported certificates or those of the internal CA.
   const dataForRevocation =
     origin === 'imported' || directory === INTERNAL_CA ? null : { ...issued, chain: leaf }
-  const replaced: ReplacedCertificate = {
-    name,
-    notAfter,
-    publicKey: publicKeyOf(issued),
-    issued: dataForRevocation,
-  }
+  const replaced = { name, notAfter, publicKey: publicKeyOf(issued), issued: dataForRevocation }
   return [put('replaced', fingerprint, replaced)]
 }
 
@@ -303,4 +293,38 @@ function publicKeyOf({ chain }: IssuedCertificate): string {
 function delayReason(retry: Retry | null): string {
   if (retry === null) return 'its CA has not answered yet'
   return `${retry.message}. The cluster tries again at ${new Date(retry.at).toISOString()}`
+}
+
+// Does for the keys of state machines' secrets (`platform/machine-secrets.ts`) what this feature does for private keys.
+
+/** Works on the leader only. @throws Error for the operator */
+export async function storeKeyId(certificates: Certificates): Promise<string> {
+  const { options, store } = certificates
+  const write = createWriteWithHistory(options.node, store, CLUSTER_AS_AUTHOR)
+  return (await ensureStoreKey(certificates, write)).id
+}
+
+export async function sharedMachineKey(
+  { local, options }: Certificates,
+  name: string,
+  id: string,
+): Promise<SharedKey> {
+  const line = local instanceof EdgeCertificateStore ? await local.machineKey(name, id) : null
+  if (line !== null) return { line }
+  const placement = await options.placement()
+  const own = audiencesOfEdge(placement, options.node.status().id)
+  return audiencesOfMachine(placement, name).some(each => own.includes(each))
+    ? 'coming'
+    : 'withheld'
+}
+
+/** Leaves out what a deployment replaces meanwhile, and what no key of the key file decrypts. */
+async function reencryptMachineKeys(node: RecordNode, key: StoreKey): Promise<void> {
+  for (const stored of await MACHINE_SECRETS.all(node)) {
+    const old = stored.json()
+    const encryptedKey = key.reencrypt(old.encryptedKey)
+    if (encryptedKey === old.encryptedKey) continue
+    const next = { ...old, keyFileId: key.id, encryptedKey }
+    await commit(node, [MACHINE_SECRETS.set(stored.id, next, { ifIndex: stored.index })])
+  }
 }

@@ -8,6 +8,7 @@
  * CA is identified by `directory`, the URL of its ACME directory.
  */
 
+import type { StoreKey } from '../../platform/key-file.ts'
 import {
   cachedUntilChange,
   query,
@@ -201,13 +202,8 @@ export interface Certificate {
     /** The time when the CA is next asked for the renewal window. */
     readonly askAt: number
   } | null
-  readonly failure: {
-    readonly message: string
-    /** The number of failures in a row. */
-    readonly count: number
-    /** The end of the CA's rate limit. Not even `cert renew` causes an order before this time. */
-    readonly limitedUntil: number
-  } | null
+  /** `limitedUntil` is the end of the CA's rate limit. Not even `cert renew` causes an order before this time. */
+  readonly failure: (Omit<Retry, 'at'> & { readonly limitedUntil: number }) | null
   /**
    * The names of a site that have failed validation. The next order omits them, and all names are
    * tried again at `retryAt`.
@@ -358,6 +354,15 @@ export class CertificateStore {
   }
 }
 
+/** What a change of the store needs. */
+export interface ChangeContext {
+  readonly store: CertificateStore
+  /** Commits the operations that `plan` returns for the current state of the store. */
+  change(plan: (state: State) => readonly Operation[]): Promise<void>
+  /** Returns the key that encrypts the private keys in the store. */
+  storeKey(): StoreKey
+}
+
 /** Commits operations as one transaction. It returns false if a condition has failed. */
 export type Write = (operations: readonly Operation[]) => Promise<boolean>
 
@@ -407,12 +412,9 @@ export function accountThumbprintOf(state: State): string | null {
 }
 
 /** Returns the issued and imported certificates, each with the name of its record. */
-export function issuedCertificates({
-  certificates,
-}: State): (IssuedCertificate & { readonly name: string })[] {
-  return [...certificates.values()].flatMap(({ name, issued }) =>
-    issued ? { ...issued, name } : [],
-  )
+export function issuedCertificates(state: State): (IssuedCertificate & { name: string })[] {
+  const all = [...state.certificates.values()]
+  return all.flatMap(({ name, issued }) => (issued ? { ...issued, name } : []))
 }
 
 /**
@@ -456,4 +458,9 @@ function stateOf(records: readonly Stored<unknown>[], version: number): State {
     replaced: all('replaced'),
     roots: all('roots'),
   }
+}
+
+/** Whether the inputs of a cache are the very same objects as before. */
+export function hasSameItems(a: readonly unknown[], b: readonly unknown[]): boolean {
+  return a.length === b.length && a.every((item, index) => item === b[index])
 }

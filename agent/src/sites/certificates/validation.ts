@@ -8,13 +8,12 @@
  * stored order keeps those responses as its `challenges`, of the type `Challenge`. If `OrderFailed`
  * is thrown, the order is abandoned. After any other error, the next attempt resumes the order.
  */
-import { createHash } from 'node:crypto'
+
+import { hash } from 'node:crypto'
 import { messageOf } from '../../lib/pure/error-message.ts'
-import { isWildcard } from '../model/host-names.ts'
 import type { AcmeClient } from './acme.ts'
 import { nullIfPermanentRefusal, problemDetailText } from './acme-problem.ts'
-import { runDnsHook } from './dns-hook.ts'
-import { createHookQueue } from './hook-turns.ts'
+import { createHookQueue, runDnsHook } from './dns-hook.ts'
 import {
   type Authorization,
   type OrderContext,
@@ -25,6 +24,7 @@ import {
   type RemoteOrder,
   toOrderFailedUnlessLag,
 } from './order-context.ts'
+import { usesDns } from './schedule.ts'
 import type { Challenge } from './store.ts'
 
 /** The names and settings of the order. `site` is set if a site has asked for the certificate. */
@@ -133,9 +133,8 @@ function awaitValid(
     if (challenge !== undefined) checkChallenge(context.wanted, authorization, challenge)
     const state = `the validation of ${nameOf(authorization)} is`
     if (status !== 'pending') throw new OrderFailed(`${state} ${status}`)
-    return [`${state} still pending at the CA`, problemDetailText(challenge?.error) ?? []]
-      .flat()
-      .join(': ')
+    const detail = problemDetailText(challenge?.error)
+    return `${state} still pending at the CA${detail === null ? '' : `: ${detail}`}`
   })
 }
 
@@ -181,26 +180,23 @@ async function runHook(
 
 /** Picks the CA's challenge of the type that the order uses, and computes the response. */
 function chooseChallenge(
-  { wanted: { names, settings }, thumbprint }: OrderContext,
+  { wanted, thumbprint }: OrderContext,
   authorization: Authorization,
 ): { readonly offer: RemoteChallenge; readonly answer: Challenge } {
-  const {
-    identifier: { value: name },
-    challenges,
-  } = authorization
-  const type = settings.dns || names.some(isWildcard) ? 'dns-01' : 'http-01'
-  const offer = challenges.find(
+  const name = authorization.identifier.value
+  const type = usesDns(wanted) ? 'dns-01' : 'http-01'
+  const offer = authorization.challenges.find(
     challenge => challenge.type === type && /^[\w-]{1,128}$/.test(challenge.token),
   )
   // The name becomes an argument of the hook, so it must be one of the ordered names.
-  if (offer === undefined || !names.includes(nameOf(authorization))) {
+  if (offer === undefined || !wanted.names.includes(nameOf(authorization))) {
     throw new OrderFailed(`the CA offers no usable ${type} challenge for ${name}`)
   }
 
   const proof = `${offer.token}.${thumbprint}`
   // `at` says where the response is served: at this token's URL, or in this TXT record.
   if (type === 'http-01') return { offer, answer: { type, at: offer.token, value: proof } }
-  const value = createHash('sha256').update(proof).digest('base64url')
+  const value = hash('sha256', proof, 'base64url')
   return { offer, answer: { type, at: `_acme-challenge.${name}.`, value } }
 }
 

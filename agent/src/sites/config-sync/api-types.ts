@@ -7,7 +7,7 @@
  * started. The field `canary` describes a "trial push": a push that runs on one gateway first,
  * before the other gateways get it.
  *
- * This module imports nothing from Node, so that the web page can use the types.
+ * This file imports nothing from Node, so that the web page can use the types.
  */
 import { z } from 'zod'
 import type { Json } from '../../lib/pure/json-type.ts'

@@ -49,7 +49,7 @@ export function addConfigSyncCommands(program: Command): void {
       'show which configuration each nginx runs, and errors; exit status 1 unless all run the latest',
     )
     .reads(status)
-  const checkCommand = configSync
+  configSync
     .command('check')
     .description('check a directory without changing anything')
     .argument('<dir>', 'directory with nginx configuration')
@@ -61,7 +61,7 @@ export function addConfigSyncCommands(program: Command): void {
       COMPANION_DEFAULTS.link,
     )
     .reads(check)
-  checkCommand.examples('raft-nginx config-sync check ./site --main /etc/nginx/nginx.conf')
+    .examples('raft-nginx config-sync check ./site --main /etc/nginx/nginx.conf')
   addPush(configSync)
   addRevisionCommands(configSync)
   addCompanionCommand(program)
@@ -115,7 +115,7 @@ function addPush(configSync: Command): void {
 }
 
 function addRevisionCommands(configSync: Command): void {
-  const pullCommand = configSync
+  configSync
     .command('pull')
     .description("bring the cluster's changes into a directory, and keep the directory's own")
     .argument('<dir>', 'directory with nginx configuration; it is created if it is missing')
@@ -124,8 +124,8 @@ function addRevisionCommands(configSync: Command): void {
       new Option('--keep', "if both have changed a file, keep the directory's").conflicts('force'),
     )
     .writes(pull)
-  pullCommand.examples('raft-nginx config-sync pull ./site')
-  const diffCommand = configSync
+    .examples('raft-nginx config-sync pull ./site')
+  configSync
     .command('show')
     .alias('diff')
     .description('compare the cluster with a directory, or show what a revision has changed')
@@ -133,7 +133,7 @@ function addRevisionCommands(configSync: Command): void {
     .argument('[revision]', 'compare the first revision with this one', parseCount)
     .option('--exit-code', 'exit with status 1 if there is a difference')
     .reads(diff)
-  diffCommand.examples('raft-nginx config-sync diff ./site', 'raft-nginx config-sync diff 4 7')
+    .examples('raft-nginx config-sync diff ./site', 'raft-nginx config-sync diff 4 7')
   configSync
     .command('list')
     .alias('log')

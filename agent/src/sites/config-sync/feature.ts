@@ -18,19 +18,20 @@ import type { Feature } from '../feature.ts'
 import { FileCheck } from './file-check.ts'
 import { ConfigSyncRefusal } from './revisions/requests.ts'
 import { Revisions } from './revisions/revisions.ts'
-import { RevisionUpkeep } from './revisions/upkeep.ts'
+import { startRevisionUpkeep } from './revisions/upkeep.ts'
 import { FilesInHistory } from './revisions/way-back.ts'
 import { CONFIG_SYNC_ROUTES, type ConfigSyncService } from './routes.ts'
 import { ConfigSyncTracker } from './status.ts'
 
-export { createTrialControl } from './revisions/trials.ts'
+export { createTrialControl } from './revisions/gateways.ts'
 
 const HTTP_STATUS_BY_CODE = { CONFLICT: 409, NO_REVISION: 404, FORBIDDEN: 403 } as const
 
 /** The feature is off unless `structure.enabled` is set. */
 export const CONFIG_SYNC: Feature<ConfigSyncService> = {
   routes: CONFIG_SYNC_ROUTES,
-  start({ config, engine, clientNode: node, gather, tree, logger: log, stopping, tokens }) {
+  start(agent) {
+    const { config, engine, clientNode: node, gather, tree, tokens } = agent
     const { enabled, prefix } = config.structure
     if (!enabled) return null
 
@@ -39,15 +40,14 @@ export const CONFIG_SYNC: Feature<ConfigSyncService> = {
     const tracker = new ConfigSyncTracker(prefix)
     const revisions = new Revisions(prefix, { node, gather, ownReport: () => tracker.status() })
     const service = { tracker, revisions, tokens, fileCheck: new FileCheck(gather) }
-    // With the key-value state machine, a background job makes revisions of keys that were written
+    // With the key-value engine, a background job makes revisions of keys that were written
     // without a push.
-    if (engine.kind === 'keys')
-      new RevisionUpkeep({ revisions, node, feed: engine.changes, log }).run(stopping)
+    if (engine.kind === 'keys') startRevisionUpkeep(agent, revisions, engine.changes)
     if (!tree.isEdge) return { ...service, withoutNginx: config.withoutNginx }
 
-    // An edge (a gateway that is not a Raft member) serves the configuration keys to its companion from its local copy
-    // of the store. While a new edge replays the log, that copy holds outdated configurations. So the copy is used only
-    // if the edge had data at its start, or has been ready at least once.
+    // An edge serves the configuration keys to its companion from its local copy of the store. While a new edge replays
+    // the log, that copy holds outdated configurations. So the copy is used only if the edge had data at its start, or
+    // has been ready at least once.
     let hasData = node.status().appliedIndex > 0
     const edgeHasData = () => {
       hasData ||= node.status().ready

@@ -41,8 +41,8 @@ export class FileCheck {
     const parse = (json: unknown) =>
       z.object({ gateways: z.tuple([fileAnswer.loose()]) }).parse(json).gateways[0]
     // `gather.topic` defines a query to all gateways. This gateway is asked by a direct call (`own`), other Raft
-    // members over HTTP, and edges (gateways that are not members) by a message. `question` and `value` validate the
-    // JSON that is sent to an edge and received from it.
+    // members over HTTP, and edges by a message. `question` and `value` validate the JSON that is sent to an edge and
+    // received from it.
     this.#askAllGateways = gather.topic<FileQuestion, FileAnswer>({
       own: question => this.askOwnCompanion(question),
       members: { request: body => ({ method: 'POST', path, body, timeoutMs: TIMEOUT_MS, parse }) },

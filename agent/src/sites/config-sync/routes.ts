@@ -1,5 +1,5 @@
 /**
- * Defines the routes of config sync, which use its original name `structure` in their paths. Operators push, roll back
+ * Defines the routes of config sync. Operators push, roll back
  * and inspect revisions of their nginx files. The companion, the process that installs the files on a host, fetches
  * them and reports its state.
  *
@@ -73,8 +73,8 @@ export interface ConfigSyncService {
   readonly fileCheck: FileCheck
   readonly tokens: Pick<Agent['tokens'], 'nameOf'>
   /**
-   * Set only on an edge, a gateway that is not a Raft member. Tells whether the edge has caught up with the log. An
-   * edge that has caught up serves its companion from its own data, without a request to the leader.
+   * Set only on an edge. Tells whether the edge has caught up with the log. An edge that has caught up serves its
+   * companion from its own data, without a request to the leader.
    */
   readonly edgeHasData?: () => boolean
 }
@@ -208,9 +208,8 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
     ],
     async handle({ fileCheck }, { api, body, target, head }) {
       if (!target.query.has('own')) return fileCheck.askGateways(body, head.token)
-      return {
-        gateways: [{ ...(await fileCheck.askOwnCompanion(body)), nodes: [api.node.status().id] }],
-      }
+      const answer = await fileCheck.askOwnCompanion(body)
+      return { gateways: [{ ...answer, nodes: [api.node.status().id] }] }
     },
   }),
   route('POST /v1/structure/push', {
@@ -302,10 +301,8 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
     guard: createGuard(checkViewer, 'names'),
     async handle({ revisions }, request) {
       await request.api.node.readBarrier(LEADER_WAIT_MS)
-      const { newest, ...status } = await revisions.status(
-        request.head.token,
-        request.target.query.has('edges'),
-      )
+      const withEdges = request.target.query.has('edges')
+      const { newest, ...status } = await revisions.status(request.head.token, withEdges)
       return { ...status, newest: newest && withoutHiddenFiles(newest, request, revisions) }
     },
   }),
@@ -319,11 +316,8 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
     guard: createGuard(checkViewer, 'names'),
     async handle({ revisions }, request) {
       await request.api.node.readBarrier(LEADER_WAIT_MS)
-      return {
-        revisions: (await revisions.log()).map(revision =>
-          withoutHiddenFiles(revision, request, revisions),
-        ),
-      }
+      const all = await revisions.log()
+      return { revisions: all.map(revision => withoutHiddenFiles(revision, request, revisions)) }
     },
   }),
   route('GET /v1/structure/diff', {

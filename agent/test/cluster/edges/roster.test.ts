@@ -1,8 +1,8 @@
 /** The roster, and the rules of tokens for edges, with hidden keys and with the ledger. */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
-import { planEdgeAdmissions } from '../../../src/cluster/join/edge-admission.ts'
-import type { Applicant } from '../../../src/cluster/join/edge-messages.ts'
+import { planEdgeAdmissions } from '../../../src/cluster/join/admission.ts'
+import type { Applicant } from '../../../src/cluster/join/messages.ts'
 import { assert } from '../../../src/lib/pure/assert.ts'
 import { FLOOR_LEVEL } from '../../../src/lib/pure/releases.ts'
 import { JOIN_TOKEN_PREFIX } from '../../../src/platform/join-records.ts'

@@ -3,10 +3,7 @@ import { mock } from 'node:test'
 import t from 'tap'
 import type { SiteManagerState } from '../../../src/server/site-manager/interface.ts'
 import { RULES_REQUEST } from '../../../src/sites/compiler/agent/rules-topic.ts'
-import {
-  REPORT_REQUEST,
-  reportOf,
-} from '../../../src/sites/config-sync/revisions/gateway-report.ts'
+import { REPORT_REQUEST, reportOf } from '../../../src/sites/config-sync/revisions/gateways.ts'
 import { parseSentReport, sentReport } from '../../../src/sites/status/fleet-types.ts'
 import { gatherOf } from '../../platform/gather-fixture.ts'
 import { RUNNING, recorderOf } from '../../server/http/recorder-fixture.ts'

@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Ca, certifyNodeKey } from '../../../src/cluster/join/ca.ts'
-import type { NodeFiles } from '../../../src/cluster/rotation/node-files.ts'
+import type { NodeFiles } from '../../../src/cluster/rotation/member.ts'
 import { createKeyPair, keyText } from '../../../src/lib/os/key-pairs.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
 

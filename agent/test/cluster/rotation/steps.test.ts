@@ -12,7 +12,7 @@ import {
   retireOldCas,
   switchToCertificate,
   trustCa,
-} from '../../../src/cluster/rotation/node-files.ts'
+} from '../../../src/cluster/rotation/member.ts'
 import {
   adaptToMembers,
   atNextStep,

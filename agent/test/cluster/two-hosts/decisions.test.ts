@@ -3,7 +3,7 @@ import { createPublicKey, sign } from 'node:crypto'
 import t from 'tap'
 import type { Declaration, Standing } from '../../../src/cluster/two-hosts/api-types.ts'
 import { incarnationDigest, isAheadOf } from '../../../src/cluster/two-hosts/declarations.ts'
-import { planRemovals } from '../../../src/cluster/two-hosts/plan.ts'
+import { planRemovals } from '../../../src/cluster/two-hosts/survivor.ts'
 import {
   TakeoverDetector,
   type TakeoverDetectorOptions,

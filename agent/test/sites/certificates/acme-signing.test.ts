@@ -11,7 +11,7 @@ import {
   signedBinding,
   signedMessage,
   signingRequest,
-} from '../../../src/sites/certificates/acme-signing.ts'
+} from '../../../src/sites/certificates/acme.ts'
 
 const url = 'https://ca.test/1'
 const decoded = (text = '') => JSON.parse(Buffer.from(text, 'base64url').toString())

@@ -2,7 +2,7 @@
 
 /** What a failed HTTP-01 validation is blamed on. */
 import t from 'tap'
-import { httpAdvice } from '../../../src/sites/certificates/order.ts'
+import { httpAdvice } from '../../../src/sites/certificates/validation.ts'
 
 const URL = 'http://shop.example/.well-known/acme-challenge/403'
 

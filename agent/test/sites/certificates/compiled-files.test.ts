@@ -12,7 +12,7 @@ import type {
   StoredPair,
 } from '../../../src/sites/certificates/compiled/messages.ts'
 import type { RunningGeneration } from '../../../src/sites/certificates/compiled/source.ts'
-import { servedCertificates } from '../../../src/sites/certificates/served.ts'
+import { servedCertificates } from '../../../src/sites/certificates/local-gateway.ts'
 import type { PartContext, PartFiles } from '../../../src/sites/compiler/generation-part.ts'
 
 const storeKey = new StoreKey()

@@ -35,7 +35,6 @@ export function idleCertificates(
     offers,
     gather,
     placement,
-    sendToPeer: null,
     fill: null,
     clock,
     logger,

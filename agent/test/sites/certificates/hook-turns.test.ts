@@ -2,7 +2,7 @@
 
 import { setImmediate as soon } from 'node:timers/promises'
 import t from 'tap'
-import { createHookQueue } from '../../../src/sites/certificates/hook-turns.ts'
+import { createHookQueue } from '../../../src/sites/certificates/dns-hook.ts'
 
 t.test('24 hooks that hang delay the next by less than 3 s, and are then forgotten', async t => {
   const turns: number[] = []

@@ -29,8 +29,10 @@ import {
   STREAM_SITES_LINE,
 } from '../../../src/nginx/stream-line.ts'
 import { requireValidLayout } from '../../../src/sites/config-sync/cli/directory.ts'
-import { readSharedFiles } from '../../../src/sites/config-sync/cli/exclude.ts'
-import { readNginxFolder } from '../../../src/sites/config-sync/cli/nginx-folder.ts'
+import {
+  readNginxFolder,
+  readSharedFiles,
+} from '../../../src/sites/config-sync/cli/nginx-folder.ts'
 import type { ReleaseHistory } from '../../../src/sites/config-sync/companion/own-versions.ts'
 import { LIMITS } from '../../../src/sites/config-sync/companion/release-files.ts'
 import { ReleaseNginx } from '../../../src/sites/config-sync/companion/release-nginx.ts'

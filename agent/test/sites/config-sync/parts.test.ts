@@ -4,7 +4,7 @@
 import { randomBytes } from 'node:crypto'
 import t from 'tap'
 import type { Context } from '../../../src/cli/context.ts'
-import { sendEdits } from '../../../src/sites/config-sync/cli/large-files.ts'
+import { sendEdits } from '../../../src/sites/config-sync/cli/push.ts'
 import { hashOf } from '../../../src/sites/config-sync/revisions/files.ts'
 import { wholeContent } from '../../../src/sites/config-sync/revisions/parts.ts'
 import { partsRequest, pushRequest } from '../../../src/sites/config-sync/revisions/requests.ts'

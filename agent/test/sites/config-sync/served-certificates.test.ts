@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { temporaryFolder } from '../../../../njs/test/gateway/mock-cluster.ts'
 import { parseDirectives } from '../../../src/nginx/config/syntax.ts'
-import { findCertificateFaults } from '../../../src/sites/config-sync/cli/served-certificates.ts'
+import { findCertificateFaults } from '../../../src/sites/config-sync/cli/file-faults.ts'
 
 const DAY_MS = 86_400_000
 const folder = temporaryFolder(t)

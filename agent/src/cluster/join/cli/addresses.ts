@@ -95,7 +95,6 @@ class Unreachable extends CommandError {
 
   constructor(reason: string) {
     const advice = 'Check that the agent runs there, and that no firewall blocks this port'
-    // `EXIT.unsettled` is exit status 3, which means that trying again may help.
     super(EXIT.unsettled, `${reason}. ${advice}`, null)
     this.reason = reason
   }

@@ -1,8 +1,7 @@
 /**
  * Finds two kinds of address while `raft-nginx join` sets up an edge: the addresses at which the new edge reaches the
  * voters, and the address at which other edges will reach the new edge. All of them are "feed ports", on which a node
- * passes the log on to edges. An edge is a gateway that is not a Raft member. To "feed" an edge means to send it the
- * log.
+ * passes the log on to edges. To "feed" an edge means to send it the log.
  *
  * The voter answers each request of the new edge with an `EdgeWelcome`. Its answer to the step
  * `check`, which changes nothing yet, is called the `offer`.
@@ -16,7 +15,7 @@ import { unsettled } from '../../../cli/command-error.ts'
 import { addressText, type HostPort, listen, parseHostPort } from '../../../lib/os/sockets.ts'
 import { isLoopback } from '../../../platform/settings/cross-checks.ts'
 import { FEED_PORT } from '../../../platform/settings/tree.ts'
-import type { EdgeApplication, EdgeWelcome } from '../edge-messages.ts'
+import type { EdgeApplication, EdgeWelcome } from '../messages.ts'
 import {
   checkCanListen,
   connectAndGetLocalIp,

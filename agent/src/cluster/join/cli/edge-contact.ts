@@ -1,10 +1,10 @@
 /**
  * Sends the join request (the "application") of a new edge to a voter, for `raft-nginx join` with a token for edges,
- * and retries while the cluster is busy. An edge is a gateway that is not a Raft member. The client prefers the voter's
- * feed port, from which edges get the log, and falls back on its HTTP port. `edge-reception.ts` is the voter's side.
+ * and retries while the cluster is busy. The client prefers the voter's feed port, from which edges get the log, and
+ * falls back on its HTTP port. `edge-reception.ts` is the voter's side.
  *
  * A `ProvenMessage` is a text with its signature (`proof`). The voter's response, the "welcome", is
- * signed by the cluster's CA. `EXIT.unsettled` is exit status 3: the outcome is not known.
+ * signed by the cluster's CA.
  */
 
 import { type KeyObject, randomInt } from 'node:crypto'
@@ -22,14 +22,15 @@ import { JOIN_PROTOCOL } from '../../../platform/gather/tree.ts'
 import { FEED_PORT } from '../../../platform/settings/tree.ts'
 import { FEATURE_LEVEL } from '../../../raft/configuration.ts'
 import { type ApplicantReply, applicantReply, readLine } from '../applicant-port.ts'
+import { type JoinToken, readTokenFacts, tokenProof } from '../join-token.ts'
 import {
+  APPLICATION_PATH,
   type EdgeApplication,
   type EdgeWelcome,
   edgeWelcome,
+  provenMessage,
   signEdgeApplication,
-} from '../edge-messages.ts'
-import { type JoinToken, readTokenFacts, tokenProof } from '../join-token.ts'
-import { APPLICATION_PATH, provenMessage } from '../messages.ts'
+} from '../messages.ts'
 import { connectAndGetLocalIp, DEFAULT_PORT, unreachableReason } from './addresses.ts'
 import { verifiedWelcome } from './apply.ts'
 

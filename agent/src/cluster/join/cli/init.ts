@@ -4,10 +4,9 @@
  * certificate, sets the host up, and prints a `join` command for further hosts. Running it again
  * completes an interrupted set-up.
  *
- * A `Host` is this host, with its paths (`places`). `host.dryRun` is set with `--preview`, and `host.say` prints a
- * step. An "invitation" is a join token with its `join` command. The sites' TLS private keys are stored encrypted.
- * `keyFile` is the content of the file with the encryption keys, and `new StoreKey().line()` creates that content for a
- * new cluster.
+ * An "invitation" is a join token with its `join` command. The sites' TLS private keys are stored encrypted. `keyFile`
+ * is the content of the file with the encryption keys, and `new StoreKey().line()` creates that content for a new
+ * cluster.
  */
 
 import { existsSync, readFileSync } from 'node:fs'

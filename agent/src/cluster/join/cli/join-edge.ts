@@ -1,13 +1,11 @@
 /**
- * Implements `raft-nginx join` with a token for edges. An edge is a gateway that follows the log without being a Raft
- * member. The command creates the edge's key, has the cluster add the edge to its roster (the list of edges), writes
- * the configuration, and waits until the agent follows the log. If the set-up fails, the edge is withdrawn again.
- * Running the command again completes an interrupted set-up.
+ * Implements `raft-nginx join` with a token for edges. The command creates the edge's key, has the cluster add the edge
+ * to its roster (the list of edges), writes the configuration, and waits until the agent follows the log. If the set-up
+ * fails, the edge is withdrawn again. Running the command again completes an interrupted set-up.
  *
  * The command sends a voter up to three steps: `check` changes nothing, `join` adds the edge, and
  * `withdraw` removes it again. The response to `check` is the `offer`, and the response to `join`
- * is the `welcome`. `host.dryRun` is set with `--preview`, and `host.say` prints a step.
- * `EXIT.unsettled` is exit status 3: the outcome is not known yet.
+ * is the `welcome`.
  */
 
 import type { KeyObject } from 'node:crypto'
@@ -32,8 +30,8 @@ import { isEdge } from '../../../platform/settings/tree.ts'
 import { FOLLOWS } from '../../../server/edges/roster/api-types.ts'
 import { createTreeKey, readTreeKey } from '../../../server/edges/roster/keys.ts'
 import { labelText } from '../../../types/rules/groups.ts'
-import type { EdgeWelcome } from '../edge-messages.ts'
 import type { JoinToken } from '../join-token.ts'
+import type { EdgeWelcome } from '../messages.ts'
 import { DEFAULT_PORT, defaultNodeNames } from './addresses.ts'
 import { checkAndProbe, type FeedChoice, type FeedSettings, reachVoters } from './edge-addresses.ts'
 import { applyAsEdge, contactVoter, type EdgeContact } from './edge-contact.ts'

@@ -1,13 +1,12 @@
 /**
- * Implements `raft-nginx join`, which makes this host a voter or a read replica of an existing cluster. If the token is
- * for an edge (a gateway that is not a Raft member), `join-edge.ts` does the work instead.
+ * Implements `raft-nginx join`, which makes this host a voter or a replica of an existing cluster. If the token is for
+ * an edge, `join-edge.ts` does the work instead.
  *
  * The command sends its request (the "application") to a voter in two steps: `check` finds mistakes
  * without changing anything, and `join` adds the member and returns its certificate. Then it sets
  * the host up. If that fails, the step `withdraw` removes the member again.
  *
  * The voter's response to `check` is the `offer`, and its response to `join` is the `welcome`.
- * `host.dryRun` is set with `--preview`, and `host.say` prints a step.
  */
 import { unsettled, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'

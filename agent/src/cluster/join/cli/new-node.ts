@@ -4,9 +4,8 @@
  * print the result. Both commands can be repeated, so this file also handles a host that is already
  * a node.
  *
- * A `Host` is this host, with its paths (`places`); `host.say` prints a step. In the options and
- * settings, `gateway` is the URL at which clients reach this host's nginx. In an outcome, `ready`
- * says whether the agent is ready, and is null if no agent was started.
+ * In the options and settings, `gateway` is the URL at which clients reach this host's nginx. In an
+ * outcome, `ready` says whether the agent is ready, and is null if no agent was started.
  */
 
 import type { KeyObject } from 'node:crypto'
@@ -242,7 +241,7 @@ export async function setUpAgain(
 
 /**
  * Waits until a new voter has its vote and the CA's key, which it needs to issue certificates. It
- * does not wait for a read replica, or for a node that is not ready.
+ * does not wait for a replica, or for a node that is not ready.
  */
 export async function waitUntilVoter(
   host: Host,

@@ -1,7 +1,7 @@
 /**
  * Defines `raft-nginx join-token`, `join-token list` and `join-token revoke`. A join token is the
- * secret with which `raft-nginx join` adds a host to the cluster, as a voter, a read replica or an
- * edge. These commands run as root on a voter, and ask the leader, which keeps the list of tokens.
+ * secret with which `raft-nginx join` adds a host to the cluster, as a voter, a replica or an edge.
+ * These commands run as root on a voter, and ask the leader, which keeps the list of tokens.
  *
  * An "invitation" is a new token with its `join` command. The "facts" of a token are its hash, role
  * and expiry.

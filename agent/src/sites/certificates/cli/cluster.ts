@@ -2,19 +2,25 @@
  * Sends the requests of the `raft-nginx cert` commands to the cluster. Orders run in the
  * background, so the commands then poll the list of certificates until the order has ended and the
  * gateways serve the result.
- *
- * An error with `EXIT.unsettled` ends the command with exit status 3: the outcome is not known yet.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { jsonRequest } from '../../../cli/client.ts'
-import { CommandError, EXIT, failure, unsettled } from '../../../cli/command-error.ts'
+import {
+  type CommandError,
+  failure,
+  nullIfUnsettled,
+  unsettled,
+} from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { pollUntil, waitFor } from '../../../lib/os/wait.ts'
+import { countNodes, reasonLines } from '../../../types/gateways/progress-text.ts'
 import { acceptedBody } from '../../changes/cli/send.ts'
 import { submit } from '../../changes/cli/submit.ts'
+import { behindGatewayLines, notActiveError } from '../../changes/cli/wait.ts'
+import { POLICIES } from '../../model/gateways/policies.ts'
+import { type Behind, type Verdict, verdictOn } from '../../model/gateways/verdict.ts'
 import type { CertificateList, ImportedName } from '../api-types.ts'
 import { CERTIFICATES_PATH } from '../messages.ts'
-import { awaitLateGateways, requireActiveOnGateways } from './reloads.ts'
 
 export const POLL_MS = 300
 /**
@@ -32,15 +38,29 @@ export interface WaitOptions {
 /**
  * Waits for a certificate's order, and then for the gateways whose compiler reloads nginx
  * automatically.
+ * With `--no-wait` it reads only once.
  * @returns the list, with only this certificate
+ * @throws CommandError if the order has failed, or the time is up
  */
 export async function awaitServed(
   context: Context,
   name: string,
-  options: WaitOptions,
+  { wait, within }: WaitOptions,
 ): Promise<CertificateList> {
-  const list = await awaitOrder(context, name, options)
-  return options.wait ? awaitLateGateways(list, () => fetchListForName(context, name)) : list
+  const listOnceOrdered = async (): Promise<CertificateList | null> => {
+    const list = await fetchListForName(context, name)
+    if (list === null && wait) return null
+    if (list === null) throw notVisibleYetError(name)
+    const [certificate] = list.certificates
+    if (certificate === undefined) throw failure(`${name} was removed meanwhile`)
+    const { ordering, error, nextOrder } = certificate
+    if (ordering) return wait ? null : list
+    if (error === null) return list
+    throw failure(`${name}: ${error}\nThe cluster tries again at ${nextOrder}.`)
+  }
+  const list = await pollUntil(listOnceOrdered, { timeoutMs: within, pollMs: POLL_MS })
+  if (list === null) throw unsettled(`${name} is still being ordered: see "raft-nginx cert list"`)
+  return wait ? awaitLateGateways(context, name, list) : list
 }
 
 /**
@@ -48,36 +68,8 @@ export async function awaitServed(
  * @throws CommandError if a gateway still needs a reload, or an edge is behind
  */
 export async function awaitAllServed(context: Context): Promise<void> {
-  const fetch = () => fetchList(context, '?consistent').catch(() => null)
-  const list = await fetch()
-  if (list !== null) requireActiveOnGateways(await awaitLateGateways(list, fetch))
-}
-
-/**
- * Polls until the certificate is no longer being ordered. With `--no-wait` it reads only once.
- * @throws CommandError if the order has failed, or the time is up
- */
-async function awaitOrder(
-  context: Context,
-  name: string,
-  options: WaitOptions,
-): Promise<CertificateList> {
-  const deadline = performance.now() + options.within
-  for (; performance.now() < deadline; await sleep(POLL_MS)) {
-    const list = await fetchListForName(context, name)
-    if (list === null && options.wait) continue
-    if (list === null) throw notVisibleYetError(name)
-
-    const [certificate] = list.certificates
-    if (certificate === undefined) throw failure(`${name} was removed meanwhile`)
-    const { ordering, error, nextOrder } = certificate
-    if (ordering && options.wait) continue
-    if (ordering || error === null) return list
-    throw failure(`${name}: ${error}\nThe cluster tries again at ${nextOrder}.`)
-  }
-
-  const message = `${name} is still being ordered: see "raft-nginx cert list"`
-  throw unsettled(message)
+  const list = await fetchAllOrNull(context)
+  if (list !== null) requireActiveOnGateways(await awaitLateGateways(context, null, list))
 }
 
 /** Posts a change to `/v1/certificates/ACTION`. The reply has the certificate's normalized name. */
@@ -114,29 +106,81 @@ export async function fetchListForName(
   context: Context,
   name: string,
 ): Promise<CertificateList | null> {
-  const all = await fetchList(context, '?consistent').catch(nullIfUnavailable)
+  const all = await fetchList(context, '?consistent').catch(nullIfUnsettled)
   if (all === null) return null
 
   const hasName = (entry: { name: string }) => entry.name === name
   const revocations = all.revocations?.filter(hasName) ?? []
-  const filtered = {
-    certificates: all.certificates.filter(hasName),
-    gateways: all.gateways,
-    lists: [],
-  }
+  const certificates = all.certificates.filter(hasName)
+  const filtered = { certificates, gateways: all.gateways, lists: [] }
   return { ...filtered, ...(revocations.length > 0 && { revocations }) }
-}
-
-/**
- * For `.catch`: returns null if the cluster cannot respond now, and throws any other error again.
- */
-export function nullIfUnavailable(error: unknown): null {
-  if (error instanceof CommandError && error.exitCode === EXIT.unsettled) return null
-  throw error
 }
 
 /** Returns the error for a change that is stored, but cannot be read back yet. */
 export function notVisibleYetError(name: string): CommandError {
   const message = `the change of ${name} is stored, but no node reports it yet: see "raft-nginx cert list"`
   return unsettled(message)
+}
+
+// Lets the `raft-nginx cert` commands wait until every gateway serves a changed certificate. Two
+// kinds of gateway serve it with a delay. A gateway that reads certificates from files needs a
+// reload of nginx. An edge gets a certificate a moment after the members do. The command fails if a
+// gateway is still behind after the wait.
+
+/**
+ * Polls the list of certificates while an automatic reload of nginx is pending, or an edge is about to get a certificate.
+ * Returns the last list.
+ * @param name the one certificate to wait for, or null for all
+ */
+export function awaitLateGateways(
+  context: Context,
+  name: string | null,
+  first: CertificateList,
+): Promise<CertificateList> {
+  const read = () => (name === null ? fetchAllOrNull(context) : fetchListForName(context, name))
+  return waitFor({ first, read, waitMs: list => certificateVerdict(list).waitMs, pollMs: POLL_MS })
+}
+
+function fetchAllOrNull(context: Context): Promise<CertificateList | null> {
+  return fetchList(context, '?consistent').catch(() => null)
+}
+
+/**
+ * Throws unless the change is active on every gateway.
+ * @throws CommandError that names the gateways which still need a reload, or else the edges that
+ * are behind
+ */
+export function requireActiveOnGateways(list: CertificateList): void {
+  const { result, failures } = certificateVerdict(list)
+  if (result === 'active') return
+  // `failures` are the gateways that are behind. Only edges have the reason `change-pending`.
+  const reloads = failures.filter(({ reason }) => reason !== 'change-pending')
+  const lines = reloads.length > 0 ? behindGatewayLines(reloads) : reasonLines(failures)
+  // `notActiveError` builds the error with exit status 3.
+  throw notActiveError('the change is stored, but not active on every gateway', ...lines)
+}
+
+/**
+ * Decides whether the change is active, and how long to wait for it. The verdict counts only the
+ * gateways that need a reload, and the edges that are about to get a certificate.
+ */
+function certificateVerdict({ gateways, certificates }: CertificateList): Verdict {
+  const reloads = gateways.flatMap(({ node, problem, reload }): Behind[] => {
+    if (reload === undefined) return []
+    // `due` means that the compiler will reload nginx, and `manual` means that an operator must do
+    // so. `obstacle` says why a gateway is behind. The command waits only if the obstacle is
+    // `pending`.
+    const obstacle = reload === 'due' ? 'pending' : 'manual'
+    const reason = reload === 'due' ? 'reload-pending' : 'reload-manual'
+    return [{ nodes: [node], isEdge: false, obstacle, reason, why: `${problem}` }]
+  })
+
+  // Edges count as behind only while at least one edge is about to serve a certificate. So offline
+  // edges alone do not make the command wait. `lacks` lists the edges without that certificate,
+  // grouped by the reason.
+  const { lacks = [] } = certificates.find(({ edges }) => edges?.isComing)?.edges ?? {}
+  const pending = { isEdge: true, obstacle: 'pending', reason: 'change-pending' } as const
+  const behind = [...reloads, ...lacks.map(edges => ({ ...edges, ...pending }))]
+  // The policy says how long to wait, and which obstacles fail the command.
+  return verdictOn({ total: countNodes(behind), behind, hasEdges: false }, POLICIES.certificates)
 }

@@ -1,13 +1,11 @@
 /**
  * Formats the output of the `raft-nginx cert` commands: the table of `cert list`, and the lines
  * that say what `cert add` and `cert import` have changed.
- *
- * `did(context, 'order')` gives "ordered", or "would order" with `--preview`.
  */
+
 import { did } from '../../../cli/changes.ts'
-import type { Context } from '../../../cli/context.ts'
-import { formatTable, joinLines } from '../../../cli/context.ts'
-import { namesText } from '../../../lib/pure/format.ts'
+import { type Context, formatTable, joinLines } from '../../../cli/context.ts'
+import { firstLines, namesText } from '../../../lib/pure/format.ts'
 import { reasonLines } from '../../../types/gateways/progress-text.ts'
 import type { CertificateInfo, CertificateList } from '../api-types.ts'
 import { servedText } from '../served-text.ts'
@@ -105,10 +103,9 @@ export function importText(
 
 function rowOf(certificate: CertificateInfo): string[] {
   const { names, state, issuer, daysLeft, ordering, nextOrder } = certificate
-  const more = names.length > NAMES_SHOWN ? ` and ${names.length - NAMES_SHOWN} more` : ''
   const planned = nextOrder === null ? 'never' : `${nextOrder.slice(0, 16)}Z`
   return [
-    names.slice(0, NAMES_SHOWN).join(' ') + more,
+    firstLines(names, NAMES_SHOWN).join(' '),
     state,
     issuer ?? '-',
     String(daysLeft ?? '-'),

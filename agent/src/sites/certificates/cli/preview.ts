@@ -6,6 +6,7 @@
  * In the list of certificates, `serial` is null until a certificate is issued. `directory` is the
  * URL of the CA that renews the certificate, or null if it is not renewed.
  */
+
 import type { z } from 'zod'
 import { did, reportChange } from '../../../cli/changes.ts'
 import { failure } from '../../../cli/command-error.ts'
@@ -13,7 +14,13 @@ import type { Context } from '../../../cli/context.ts'
 import { ownScopes } from '../../../cli/own-scopes.ts'
 import { normalName } from '../../model/host-names.ts'
 import type { CertificateInfo, CertificateList, RemovedName } from '../api-types.ts'
-import { issueRequest, type RemoveRequest } from '../messages.ts'
+import {
+  issueRequest,
+  noSuchKeyText,
+  notFollowedText,
+  notRenewedText,
+  type RemoveRequest,
+} from '../messages.ts'
 import { parseNameList } from '../name-lists.ts'
 import type { KeyPair } from '../pem.ts'
 import { isStaging } from '../staging.ts'
@@ -64,16 +71,11 @@ export async function previewIssue(
   // `listKey` is the argument of `--from-key`: a key of the store whose value lists host names.
   if (listKey !== undefined) {
     const entry = await context.client.withKeys(listKey, keys => keys.get(listKey))
-    if (entry === null)
-      throw failure(
-        `there is no key ${listKey} in the key-value store: first store the host names there with "raft-nginx kv set"`,
-      )
+    if (entry === null) throw failure(noSuchKeyText(listKey))
     const [fault] = parseNameList(Buffer.from(entry.bytes)).faults
     if (fault !== undefined) throw failure(`${listKey}: ${fault}`)
-    const summary = [
-      `${did(context, 'order')} certificates for the names in the key ${listKey}, from now on`,
-    ]
-    return reportChange(context, { summary, json: { list: listKey } })
+    const line = `${did(context, 'order')} certificates for the names in the key ${listKey}, from now on`
+    return reportChange(context, { summary: [line], json: { list: listKey } })
   }
 
   const old = certificates.find(({ name }) => name === names[0])
@@ -116,9 +118,7 @@ export function previewImport(
 /** Refuses to renew a certificate that the cluster does not order from a CA. */
 export function checkRenewal(list: CertificateList, name: string): void {
   if (requireCertificate(list, name).directory !== null) return
-  throw failure(
-    `${name} cannot be renewed, because the cluster does not order it from a CA: import a newer certificate, or use "cert add"`,
-  )
+  throw failure(notRenewedText(name))
 }
 
 /** Returns the response that the leader would give to `cert remove`. */
@@ -135,16 +135,13 @@ export function previewRemoval(
     return { name: removed.name, replacesKeys: isLast }
   }
   if (stored.lists.some(({ key }) => key === listKey)) return { name: listKey }
-  throw failure(
-    `no certificates are issued for names in the store key ${listKey}: see "raft-nginx cert list"`,
-  )
+  throw failure(notFollowedText(listKey))
 }
 
 /** Checks a request against its schema, and turns each violation into a line of the error. */
 export function parseOrFail<Value>(schema: z.ZodType<Value>, value: unknown): Value {
   const result = schema.safeParse(value)
   if (result.success) return result.data
-  throw failure(
-    result.error.issues.map(({ path, message }) => `${path.join('.')}: ${message}`).join('\n'),
-  )
+  const lines = result.error.issues.map(({ path, message }) => `${path.join('.')}: ${message}`)
+  throw failure(lines.join('\n'))
 }

@@ -3,15 +3,12 @@
  * certificate. If the cluster renews that certificate, the command also waits until the gateways
  * serve its replacement. Without `--now`, the cluster replaces the certificate first, and revokes
  * the old one afterwards.
- *
- * `did(context, 'revoke')` gives "revoked", or "would revoke" with `--preview`. `EXIT.unsettled` is
- * exit status 3: the outcome is not known yet.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { did, reportChange } from '../../../cli/changes.ts'
 import { CommandError, failure, unsettled } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { pollUntil } from '../../../lib/os/wait.ts'
 import type { CertificateList, RevokedName } from '../api-types.ts'
 import { type RevokeRequest, revokeRequest } from '../messages.ts'
 import {
@@ -20,11 +17,11 @@ import {
   fetchListForName,
   POLL_MS,
   postChange,
+  requireActiveOnGateways,
   type WaitOptions,
 } from './cluster.ts'
 import { readCertificates } from './input-files.ts'
 import { parseOrFail, requireCertificate } from './preview.ts'
-import { requireActiveOnGateways } from './reloads.ts'
 
 /** The command's options. `directoryCa` is a file with the root certificate of a private CA. */
 interface RevokeOptions extends WaitOptions, Pick<RevokeRequest, 'reason' | 'now' | 'directory'> {
@@ -48,7 +45,13 @@ export async function revoke(
     return reportChange(context, { summary: [line], json: toRevoke })
   }
 
-  const [certificate] = (await awaitRevoked(context, toRevoke, options)).certificates
+  const listOnceRevoked = async (): Promise<CertificateList | null> => {
+    const list = await fetchListForName(context, toRevoke.name)
+    return list !== null && isRevoked(list, toRevoke, options.now === true) ? list : null
+  }
+  const after = await pollUntil(listOnceRevoked, { timeoutMs: within, pollMs: POLL_MS })
+  if (!after) throw unsettled(`${titleOf(toRevoke)} is not revoked yet: see "raft-nginx cert list"`)
+  const [certificate] = after.certificates
   const revoked = `${did(context, 'revoke')} ${titleOf(toRevoke)}`
   // A certificate without an ACME directory, such as an imported one, is not renewed, so no
   // replacement will come.
@@ -78,23 +81,6 @@ async function preview(context: Context, { name, now: isImmediate }: RevokeReque
   const replaced = `${did(context, 'order')} a new certificate and private key for ${name}`
   const steps = isImmediate ? [revoked, replaced] : [replaced, revoked]
   reportChange(context, { summary: directory === null ? [revoked, stillServedText(name)] : steps })
-}
-
-async function awaitRevoked(
-  context: Context,
-  toRevoke: RevokedName,
-  { within, now = false }: RevokeOptions,
-): Promise<CertificateList> {
-  for (
-    const deadline = performance.now() + within;
-    performance.now() < deadline;
-    await sleep(POLL_MS)
-  ) {
-    const list = await fetchListForName(context, toRevoke.name)
-    if (list !== null && isRevoked(list, toRevoke, now)) return list
-  }
-  const message = `${titleOf(toRevoke)} is not revoked yet: see "raft-nginx cert list"`
-  throw unsettled(message)
 }
 
 /**

@@ -4,13 +4,13 @@
  * staging environment. This command starts the trial, polls until it ends, and prints the result.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { reportChange } from '../../../cli/changes.ts'
-import { failure, unsettled, usageError } from '../../../cli/command-error.ts'
+import { failure, nullIfUnsettled, unsettled, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { waitFor } from '../../../lib/os/wait.ts'
 import type { TrialInfo } from '../api-types.ts'
 import { issueRequest, TRIAL_PATH } from '../messages.ts'
-import { nullIfUnavailable, POLL_MS, postChange, type WaitOptions } from './cluster.ts'
+import { POLL_MS, postChange, type WaitOptions } from './cluster.ts'
 import { parseOrFail } from './preview.ts'
 
 const UNCHANGED = 'No certificate was stored or replaced'
@@ -27,13 +27,14 @@ export async function runTrialCommand(
     return reportChange(context, { summary: [`would try an order for ${names}`] })
   }
 
-  let progress = await postChange<TrialInfo>(context, 'trial', request)
-  const path = `${TRIAL_PATH}?name=${encodeURIComponent(progress.name)}`
-  const deadline = performance.now() + options.within
-  while (progress.state === 'ordering' && performance.now() < deadline) {
-    await sleep(POLL_MS)
-    progress = (await context.client.get<TrialInfo>(path).catch(nullIfUnavailable)) ?? progress
-  }
+  const first = await postChange<TrialInfo>(context, 'trial', request)
+  const path = `${TRIAL_PATH}?name=${encodeURIComponent(first.name)}`
+  const progress = await waitFor({
+    first,
+    read: () => context.client.get<TrialInfo>(path).catch(nullIfUnsettled),
+    waitMs: ({ state }) => (state === 'ordering' ? options.within : 0),
+    pollMs: POLL_MS,
+  })
 
   // `directory` is the CA's URL. `remembered` lists the names that the CA did not validate again.
   const { state, directory, error, issuer, remembered } = progress

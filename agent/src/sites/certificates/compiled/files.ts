@@ -13,8 +13,15 @@
  * pair by SNI in each handshake. nginx's master reads all these files when it loads its
  * configuration, so workers need no access.
  */
-import { isIP } from 'node:net'
+
+import { hash } from 'node:crypto'
+import { isIP, isIPv4 } from 'node:net'
 import { clusterClock } from '../../../lib/os/cluster-clock.ts'
+import { messageOf } from '../../../lib/pure/error-message.ts'
+import { namesText } from '../../../lib/pure/format.ts'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
+import { keyFromAgentsFile } from '../../../platform/agent-user.ts'
+import type { StoreKey } from '../../../platform/key-file.ts'
 import {
   type PartContext,
   type PartRenderer,
@@ -32,8 +39,14 @@ import { rowTable } from '../../compiler/output/tables.ts'
 import { verbatim } from '../../compiler/output/values.ts'
 import { normalName } from '../../model/host-names.ts'
 import { bestCertificateByHost, certificateForHost } from '../choice.ts'
-import { certificateContent, type GenerationReport, siteDigest } from './messages.ts'
-import { decryptAndCheckPairs, type Pair } from './pairs.ts'
+import { type KeyPair, keyPemForNginx, readKeyPair } from '../pem.ts'
+import {
+  type CertificateContent,
+  certificateContent,
+  type GenerationReport,
+  type StoredPair,
+  siteDigest,
+} from './messages.ts'
 
 const TABLE = 'certificate-store/table.conf'
 const KEYS = 'certificate-store/keys.js'
@@ -45,7 +58,9 @@ const FAULTS_SHOWN = 3
 export const renderCertificateFiles: PartRenderer = (json, context) => {
   // The agent's message has the certificates, with encrypted private keys.
   const message = certificateContent.parse(json)
-  const { pairs, faults } = decryptAndCheckPairs(message, previousPairs(context), context.agentUid)
+  // A damaged file must not prevent the generation that replaces it.
+  const previous: Pair[] = parsedOrNull(() => JSON.parse(context.previous(PAIRS) ?? '')) ?? []
+  const { pairs, faults } = decryptAndCheckPairs(message, previous, context.agentUid)
   const pairsByHost = bestCertificateByHost(pairs, clusterClock.ms())
 
   // From these rows njs chooses a pair by SNI. The row `account` has the thumbprint of the ACME
@@ -141,16 +156,6 @@ function siteDigestsOf(names: readonly string[]): string[] {
   return [siteDigest(names.slice(0, 1)), siteDigest(names)]
 }
 
-/** Reads the pairs of the previous generation. */
-function previousPairs({ previous }: PartContext): readonly Pair[] {
-  try {
-    return JSON.parse(previous(PAIRS) ?? '[]')
-  } catch {
-    // A damaged file must not prevent the generation that replaces it.
-    return []
-  }
-}
-
 /** Renders the private keys as a function, because njs would rebuild an object for each request. */
 function keysScript(pairs: readonly Pair[]): string {
   const cases = pairs.map(
@@ -184,11 +189,9 @@ function foldersIn(dump: string): (readonly [folder: string, host: string])[] {
 function filesOfFolder(folder: string, pair: Pair | undefined): [name: string, text: string][] {
   if (pair === undefined) return [[`${folder}/tls.conf`, print([include(SNIPPET)])]]
   const pem = verbatim(`raft-compiled/${folder}/tls.pem`)
+  const directives = [directive('ssl_certificate', pem), directive('ssl_certificate_key', pem)]
   return [
-    [
-      `${folder}/tls.conf`,
-      print([directive('ssl_certificate', pem), directive('ssl_certificate_key', pem)]),
-    ],
+    [`${folder}/tls.conf`, print(directives)],
     [`${folder}/tls.pem`, pair.chain + pair.key],
   ]
 }
@@ -196,8 +199,69 @@ function filesOfFolder(folder: string, pair: Pair | undefined): [name: string, t
 /** Summarizes `faults`, which maps each error message to the certificates that have this error. */
 function summarizeFaults(faults: ReadonlyMap<string, readonly string[]>): string | null {
   const lines = [...faults].slice(0, FAULTS_SHOWN).map(([cause, [first = '', ...others]]) => {
-    const more = others.length > 0 ? ` and ${others.length} more` : ''
-    return `the compiler cannot write ${first.slice(0, 253)}${more}: ${cause}`
+    return `the compiler cannot write ${namesText([first.slice(0, 253)], others.length)}: ${cause}`
   })
   return lines.join('; ') || null
+}
+
+// Decrypts and checks the certificates that the agent has sent to the compiler, the process that
+// writes nginx's configuration files. This code runs in the compiler. A "pair" is a certificate
+// chain with its private key. nginx's files get only text that OpenSSL has parsed and re-encoded.
+
+export interface Pair
+  extends Omit<StoredPair, 'encryptedKey'>,
+    Pick<KeyPair, 'names' | 'fingerprint' | 'notAfter'> {
+  /** The private key in PEM. */
+  readonly key: string
+  /**
+   * The digest of the stored pair from which this pair was decrypted. It shows whether the stored
+   * pair has changed.
+   */
+  readonly source: string
+}
+
+/**
+ * Decrypts and checks the certificates. If a certificate is unchanged, or cannot be read, the pair
+ * from the previous generation of nginx's files is used again. `agentUid` is the agent's user id:
+ * the compiler runs as root, but reads `keyFile` only if the agent could read it too.
+ * @returns the pairs, and a map from each error message to the names of the certificates with that
+ * error
+ */
+function decryptAndCheckPairs(
+  { certificates, keyFile, keyId }: CertificateContent,
+  previous: readonly Pair[],
+  agentUid: number | null,
+): { readonly pairs: Pair[]; readonly faults: Map<string, string[]> } {
+  const previousByName = new Map(previous.map(pair => [pair.name, pair]))
+  const faults = new Map<string, string[]>()
+  let decryptionKey: StoreKey | undefined
+
+  const pairs = certificates.flatMap(stored => {
+    const old = previousByName.get(stored.name)
+    if (old?.source === digestOf(stored)) return old
+    try {
+      decryptionKey ??= keyFromAgentsFile(keyFile, keyId, agentUid)
+      return decryptAndCheckPair(stored, decryptionKey)
+    } catch (error) {
+      const cause = messageOf(error)
+      faults.set(cause, [...(faults.get(cause) ?? []), stored.name])
+      return old ?? []
+    }
+  })
+  return { pairs, faults }
+}
+
+function digestOf({ chain, encryptedKey, storedAt }: StoredPair): string {
+  return hash('sha256', `${storedAt} ${encryptedKey} ${chain}`, 'hex')
+}
+
+function decryptAndCheckPair(stored: StoredPair, decryptionKey: StoreKey): Pair {
+  const { name, storedAt } = stored
+  if (normalName(name) !== name && !isIPv4(name)) throw new Error('its name is not a host name')
+
+  const text = `${stored.chain}\n${decryptionKey.decrypt(stored.encryptedKey)}`
+  // With `true`, the certificate's IP addresses count as names too.
+  const { names, fingerprint, notAfter, chain, key } = readKeyPair(text, true)
+  const source = digestOf(stored)
+  return { name, names, fingerprint, notAfter, storedAt, chain, key: keyPemForNginx(key), source }
 }

@@ -7,7 +7,7 @@
  * The private keys stay encrypted. The compiler decrypts them with a key from the "key file", a
  * local file whose path is part of the offer.
  */
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import type { Cancel } from '../../../lib/os/clock.ts'
 import type { PartContent, PartSource } from '../../compiler/generation-part.ts'
 import { bestCertificateByHost, certificateForHost } from '../choice.ts'
@@ -74,9 +74,10 @@ export class CertificateSource implements PartSource {
     }
 
     const versions = all.map(issued => [issued.fingerprint, issued.storedAt, issued.notAfter > now])
-    const digest = createHash('sha256')
-      .update(JSON.stringify([json.keyFile, json.account, hasKeyFile, versions]))
-      .digest('hex')
+    const digest = hash(
+      'sha256',
+      JSON.stringify([json.keyFile, json.account, hasKeyFile, versions]),
+    )
 
     const isSame = digest === this.#offer?.digest
     // After a key rotation the private keys are encrypted with another key. The digest stays the

@@ -3,9 +3,10 @@
  * authoritative name servers of a challenge's TXT record, and waits until they serve the new value.
  * The name servers are asked directly, because a resolver would answer from its cache.
  */
+
 import { Resolver } from 'node:dns/promises'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { codeOf } from '../../../lib/os/files.ts'
+import { waitFor } from '../../../lib/os/wait.ts'
 
 /**
  * Every DNS name must match this pattern, even the target of a CNAME. The names are passed to
@@ -144,17 +145,24 @@ export async function waitForValue(
   waitMs: number,
   cause: string | null,
 ): Promise<void> {
-  const deadline = performance.now() + waitMs
-  for (let silentRounds = 0; ; await sleep(POLL_MS)) {
-    const answers = await askNameServers(record, value)
-    const isPublished = answers.having.length > 0 && answers.lacking.length === 0
-    const isLate = performance.now() >= deadline
-    silentRounds = isPublished ? silentRounds + 1 : 0
-    if (isPublished && (answers.silent.length === 0 || silentRounds >= SILENT_ROUNDS || isLate))
-      return
-    if (isLate)
-      throw new Error(cause ?? `after ${waitMs / 1000} s, ${timeoutText(record, answers)}`)
+  let rounds = 0
+  const isPublished = ({ having, lacking }: ServersByResult) =>
+    having.length > 0 && lacking.length === 0
+  const read = () => askNameServers(record, value)
+  const limitOf = (answers: ServersByResult): number => {
+    rounds = isPublished(answers) ? rounds + 1 : 0
+    return rounds >= (answers.silent.length === 0 ? 1 : SILENT_ROUNDS) ? 0 : waitMs
   }
+  const startedAt = performance.now()
+  const last = await waitFor({
+    first: await read(),
+    read,
+    waitMs: limitOf,
+    pollMs: POLL_MS,
+    startedAt,
+  })
+  if (!isPublished(last))
+    throw new Error(cause ?? `after ${waitMs / 1000} s, ${timeoutText(record, last)}`)
 }
 
 function timeoutText({ zone }: DnsRecord, { having, lacking, silent }: ServersByResult): string {

@@ -94,14 +94,8 @@ export function runTool(
   try {
     // `flock` on the settings file allows one call at a time, because some providers read all
     // records of a zone and write them back. Concurrent calls would overwrite each other's records.
-    const flockArguments = [
-      '--close',
-      file,
-      'timeout',
-      '--kill-after=5',
-      String(TOOL_SECONDS),
-      ...command,
-    ]
+    const timeout = ['timeout', '--kill-after=5', String(TOOL_SECONDS)]
+    const flockArguments = ['--close', file, ...timeout, ...command]
     const { status, stderr, error } = spawnSync('flock', flockArguments, {
       cwd: home,
       env: { ...process.env, ...variables, ...ownVariables },

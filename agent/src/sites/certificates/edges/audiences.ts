@@ -1,7 +1,7 @@
 /**
- * Decides which edge gets the private key of which certificate. An edge is a gateway that is not a
- * Raft member. It gets only the keys of the sites that it serves, so that a stolen edge reveals no
- * other keys. `sharer.ts` has the overview; this file does no I/O.
+ * Decides which edge gets the private key of which certificate. It gets only the keys of the sites
+ * that it serves, so that a stolen edge reveals no other keys. `sharer.ts` has the overview; this
+ * file does no I/O.
  *
  * An "audience" is a named set of edges: a gateway group, all edges, or the edges with the label
  * `certificates=without-site`. An edge gets a certificate if the edge belongs to one of the
@@ -67,21 +67,21 @@ export function audiencesOfCertificates(
         ?.add(site.group ?? ALL_GATEWAYS)
   }
 
-  const audiencesOf = (siteGroups: ReadonlySet<string>): string[] => {
-    if (siteGroups.has(ALL_GATEWAYS)) return [ALL_GATEWAYS]
-    return siteGroups.size === 0 ? [WITHOUT_SITE] : [...siteGroups].sort()
-  }
-  return new Map(
-    [...groupsByCertificate].map(([name, siteGroups]) => [name, audiencesOf(siteGroups)]),
-  )
+  const audiencesOf = (groups: ReadonlySet<string>) =>
+    groups.size === 0 ? [WITHOUT_SITE] : audiencesOfGroups(groups)
+  return new Map([...groupsByCertificate].map(([name, groups]) => [name, audiencesOf(groups)]))
 }
 
-/** Returns the sorted audiences of a module's secrets: the gateway groups of the sites that name the module. */
+/** Returns the sorted audiences of a state machine's secrets: the gateway groups of the sites that name the machine. */
 export function audiencesOfMachine({ sites }: Placement, name: string): string[] {
   const groups = sites
     .filter(([, site]) => [site, ...(site.paths ?? [])].flatMap(machinesOf).includes(name))
     .map(([, { group }]) => group ?? ALL_GATEWAYS)
-  return groups.includes(ALL_GATEWAYS) ? [ALL_GATEWAYS] : [...new Set(groups)].sort()
+  return audiencesOfGroups(new Set(groups))
+}
+
+function audiencesOfGroups(groups: ReadonlySet<string>): string[] {
+  return groups.has(ALL_GATEWAYS) ? [ALL_GATEWAYS] : [...groups].sort()
 }
 
 /** Returns the edges that would lose one of a site's certificates if the site were removed. */

@@ -1,8 +1,7 @@
 /**
- * Runs on an edge (a gateway that is not a Raft member), and decrypts the private keys that the
- * leader has shared with this edge. The result can be read like a member's certificate store,
- * except that certificates which were not shared with the edge appear as not issued. `sharer.ts`
- * has the overview.
+ * Runs on an edge, and decrypts the private keys that the leader has shared with this edge. The
+ * result can be read like a member's certificate store, except that certificates which were not
+ * shared with the edge appear as not issued. `sharer.ts` has the overview.
  *
  * Decryption has three steps. The edge's private key decrypts the edge's "grant", a stored record.
  * The grant holds one key for each "audience" (a set of edges) that the edge belongs to. An
@@ -77,10 +76,10 @@ export class EdgeCertificateStore {
     return this.#state
   }
 
-  /** Returns the key of a module's secrets, or null unless the key with this id was shared with this edge. */
-  async machineKey(module: string, id: string): Promise<string | null> {
+  /** Returns the key of a state machine's secrets, or null unless the key with this id was shared with this edge. */
+  async machineKey(name: string, id: string): Promise<string | null> {
     await this.read()
-    const copy = this.#shared.copies.get(copyNameOfMachine(module))
+    const copy = this.#shared.copies.get(copyNameOfMachine(name))
     if (copy?.issued.fingerprint !== id) return null
     const [key, ciphertext = ''] = decryptableKeyOf(copy, this.#granted) ?? []
     return key?.decrypt(ciphertext) ?? null

@@ -1,7 +1,7 @@
 /**
- * Plans the leader's next write of the records through which edges (gateways that are not Raft
- * members) get the private keys of certificates. This file does no I/O. `sharer.ts` has the
- * overview, and calls `nextWrite` until nothing is left. The records are:
+ * Plans the leader's next write of the records through which edges get the private keys of
+ * certificates. This file does no I/O. `sharer.ts` has the overview, and calls `nextWrite` until
+ * nothing is left. The records are:
  *
  *     audience   a set of edges, such as a gateway group, with a key that they share
  *     grant      the keys of one edge's audiences, encrypted for that edge
@@ -42,11 +42,8 @@ export interface SharingState {
   /** The members' key, which decrypts the certificates' private keys and the audiences' keys. */
   readonly storeKey: StoreKey
   /** The edges by name, each with its public key and audiences. */
-  readonly edges: ReadonlyMap<
-    string,
-    { readonly key: string; readonly audiences: readonly string[] }
-  >
-  /** By the name of the copy. It includes the keys of modules' secrets. */
+  readonly edges: ReadonlyMap<string, { key: string; audiences: readonly string[] }>
+  /** By the name of the copy. It includes the keys of state machines' secrets. */
   readonly certificates: ReadonlyMap<string, KeyToShare>
 }
 
@@ -112,10 +109,7 @@ function grantChanges(sharing: SharingState): { marks: Operation[]; grants: Oper
 }
 
 /** Returns the write that brings an edge's grant up to date, or null if none is needed. */
-function grantChange(
-  { shared, edges, storeKey: membersKey }: SharingState,
-  name: string,
-): Operation | null {
+function grantChange({ shared, edges, storeKey }: SharingState, name: string): Operation | null {
   const old = shared.grants.get(name)
   const edge = edges.get(name)
   const memberships = (edge?.audiences ?? []).toSorted().flatMap(audience => {
@@ -125,7 +119,7 @@ function grantChange(
   const keyIds = memberships.map(({ audience, record }) => [audience, record.keyId] as const)
   if (old && old.publicKey === edge?.key && String(old.keyIds) === String(keyIds)) return null
 
-  const keyLines = memberships.map(({ record }) => membersKey.decrypt(record.encryptedKey)).join('')
+  const keyLines = memberships.map(({ record }) => storeKey.decrypt(record.encryptedKey)).join('')
   // Sealing fails for an invalid public key. Such an edge gets no grant, but the other edges still
   // get theirs.
   const sealed = edge && keyLines !== '' && parsedOrNull(() => seal(keyLines, edge.key))
@@ -176,10 +170,7 @@ function audienceChanges(sharing: SharingState): Operation[] {
  * Gives an audience a new key. Existing copies stay encrypted with the old keys. Encrypting them
  * again would protect nothing, because the edge that has left could already decrypt them.
  */
-function newAudienceKeyWrite(
-  { shared, storeKey: membersKey }: SharingState,
-  name: string,
-): Operation {
+function newAudienceKeyWrite({ shared, storeKey }: SharingState, name: string): Operation {
   const old = shared.audiences.get(name)
   const key = new StoreKey()
   const inCopies = new Set(
@@ -193,15 +184,15 @@ function newAudienceKeyWrite(
   // encrypted with the new key. If the leader can no longer decrypt the earlier keys, they are
   // dropped, and `copyChanges` later writes those copies again.
   const known =
-    (old && parsedOrNull(() => keyAndFormerKeys(old, decryptAudienceKey(old, membersKey)))) ?? []
+    (old && parsedOrNull(() => keyAndFormerKeys(old, decryptAudienceKey(old, storeKey)))) ?? []
   const former = known.filter(({ id }) => inCopies.has(id))
   const stillGranted = Object.entries(old?.formerKeys ?? {}).filter(([id]) => inGrants.has(id))
   const keyLines = former.map(formerKey => formerKey.line()).join('')
 
   return AUDIENCES.set(name, {
     keyId: key.id,
-    encryptedKey: membersKey.encrypt(key.line()),
-    keyFileId: membersKey.id,
+    encryptedKey: storeKey.encrypt(key.line()),
+    keyFileId: storeKey.id,
     isSpent: false,
     formerIds: former.map(({ id }) => id),
     formerKeys: { ...Object.fromEntries(stillGranted), [key.id]: key.encrypt(keyLines) },
@@ -221,7 +212,7 @@ function copyChanges(sharing: SharingState): Operation[] {
 
 /** Returns the write that brings a certificate's copy up to date, or null if none is needed. */
 function copyChange(sharing: SharingState, name: string): Operation | null {
-  const { shared, certificates, storeKey: membersKey } = sharing
+  const { shared, certificates, storeKey } = sharing
   const old = shared.copies.get(name)
   const certificate = certificates.get(name)
   if (certificate === undefined) return COPIES.delete(name)
@@ -233,13 +224,10 @@ function copyChange(sharing: SharingState, name: string): Operation | null {
     if (record === undefined || validEntries.some(entry => entry.audience === audience)) return []
     // A private key that cannot be decrypted is skipped, so that the other certificates are still
     // shared.
-    const text = parsedOrNull(() => membersKey.decrypt(encryptedKey))
+    const text = parsedOrNull(() => storeKey.decrypt(encryptedKey))
     if (text === null) return []
-    return {
-      audience,
-      keyId: record.keyId,
-      encrypted: decryptAudienceKey(record, membersKey).encrypt(text),
-    }
+    const encrypted = decryptAudienceKey(record, storeKey).encrypt(text)
+    return { audience, keyId: record.keyId, encrypted }
   })
 
   if (added.length === 0 && validEntries.length === (old?.keys.length ?? 0)) return null
@@ -265,8 +253,8 @@ function stillValidKeys({ shared, certificates }: SharingState, name: string): C
   })
 }
 
-function decryptAudienceKey({ encryptedKey }: Audience, membersKey: StoreKey): StoreKey {
-  return new StoreKey(membersKey.decrypt(encryptedKey))
+function decryptAudienceKey({ encryptedKey }: Audience, storeKey: StoreKey): StoreKey {
+  return new StoreKey(storeKey.decrypt(encryptedKey))
 }
 
 /**

@@ -1,8 +1,8 @@
 /**
- * Defines and reads the records through which edges (gateways that are not Raft members) get the
- * private keys of certificates. The leader writes them into hidden keys of the store, and
- * `sharer.ts` has the overview. An edge's own key decrypts its `Grant`, the grant holds the key of
- * each `Audience` that the edge belongs to, and an audience's key decrypts a certificate's `Copy`.
+ * Defines and reads the records through which edges get the private keys of certificates. The
+ * leader writes them into hidden keys of the store, and `sharer.ts` has the overview. An edge's own
+ * key decrypts its `Grant`, the grant holds the key of each `Audience` that the edge belongs to,
+ * and an audience's key decrypts a certificate's `Copy`.
  *
  * The members encrypt secrets in the log with a key from their "key file": a local file with one
  * symmetric key per line. Edges do not get that file.
@@ -61,10 +61,10 @@ export interface Copy {
   }[]
 }
 
-/** All that the copy of a module's key has in `issued`. `fingerprint` is the id of that key. */
+/** All that the copy of a state machine's key has in `issued`. `fingerprint` is the id of that key. */
 export type KeyVersion = Pick<IssuedCertificate, 'fingerprint' | 'storedAt'>
 
-/** The key of a module's secrets has a copy too, under a name that no certificate can have. */
+/** The key of a state machine's secrets has a copy too, under a name that no certificate can have. */
 export function copyNameOfMachine(name: string): string {
   return `machine:${name}`
 }
@@ -115,13 +115,9 @@ export async function readShared(
       return lastChange ? known : NOTHING_SHARED
 
     const { version } = lastChange.json()
-    const { audiences, copies } =
-      version === known.version
-        ? known
-        : {
-            audiences: await readAllRecords(AUDIENCES, node),
-            copies: await readAllRecords(COPIES, node),
-          }
+    const isSame = version === known.version
+    const audiences = isSame ? known.audiences : await readAllRecords(AUDIENCES, node)
+    const copies = isSame ? known.copies : await readAllRecords(COPIES, node)
     const grants =
       edge === undefined ? await readAllRecords(GRANTS, node) : await readGrant(edge, node)
 
@@ -139,11 +135,8 @@ export function unchangedGuard(
   { index, version }: SharedRecords,
   affectsAllEdges: boolean,
 ): Operation {
-  return LAST_CHANGE.set(
-    '',
-    { version: version + Number(affectsAllEdges), after: index },
-    { ifIndex: index },
-  )
+  const next = { version: version + Number(affectsAllEdges), after: index }
+  return LAST_CHANGE.set('', next, { ifIndex: index })
 }
 
 async function readAllRecords<Value>(records: Records<Value>, node: RecordReader) {

@@ -1,8 +1,8 @@
 /**
- * Asks the edges (gateways that are not Raft members) which certificates they serve, and summarizes
- * their reports for `cert list`. `edgeReportsQuery` defines the query and an edge's response;
- * `summarizeEdgeReports` runs on the member that asks. Each edge reports only what it lacks, so
- * most reports are identical, and even those of 1,000 edges can be merged into one short response.
+ * Asks the edges which certificates they serve, and summarizes their reports for `cert list`.
+ * `edgeReportsQuery` defines the query and an edge's response; `summarizeEdgeReports` runs on the
+ * member that asks. Each edge reports only what it lacks, so most reports are identical, and even
+ * those of 1,000 edges can be merged into one short response.
  *
  * An edge should serve a certificate if the edge belongs to one of the certificate's "audiences".
  * These are sets of edges, such as a gateway group (see `audiences.ts`).
@@ -51,7 +51,7 @@ const edgeReport = z.object({
   sites: digests.optional(),
 })
 /**
- * The query to the edges, which the `gather` module calls a "question". An edge responds once it
+ * The query to the edges, which `gather` calls a "question". An edge responds once it
  * has applied the log up to `index`. `sites` has a digest for each site whose certificate is about
  * to be ordered.
  */
@@ -74,7 +74,7 @@ export interface EdgesSummary {
 }
 
 /**
- * Defines the query for the `gather` module. `question` and `value` parse the query and a report,
+ * Defines the query for `gather`. `question` and `value` parse the query and a report,
  * and `own` builds this edge's report. "Folded" means that equal reports are merged into one, which
  * lists the names of its edges.
  */

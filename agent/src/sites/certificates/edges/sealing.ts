@@ -29,11 +29,8 @@ export interface Sealed {
  */
 export function seal(text: string, edgeKey: string): Sealed {
   const privateKey = createX25519Key()
-  const encrypted = agreedKey(
-    privateKey,
-    x25519PublicKey(ed25519ToX25519(edgeKey)),
-    PURPOSE,
-  ).encrypt(text)
+  const publicKey = x25519PublicKey(ed25519ToX25519(edgeKey))
+  const encrypted = agreedKey(privateKey, publicKey, PURPOSE).encrypt(text)
   return { sender: privateKey.export({ format: 'jwk' }).x ?? '', encrypted }
 }
 

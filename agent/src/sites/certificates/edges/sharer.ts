@@ -1,8 +1,8 @@
 /**
- * Runs on the leader, and gives each edge the private keys of the sites that it serves. An edge is
- * a gateway that is not a Raft member. It receives the whole log, but the private keys in it are
- * encrypted with a key that only members have, in a local "key file". So the leader stores the
- * private keys a second time, encrypted for "audiences": sets of edges, such as a gateway group.
+ * Runs on the leader, and gives each edge the private keys of the sites that it serves. It receives
+ * the whole log, but the private keys in it are encrypted with a key that only members have, in a
+ * local "key file". So the leader stores the private keys a second time, encrypted for "audiences":
+ * sets of edges, such as a gateway group.
  *
  *     the edge's own key ─decrypts─► its grant, which holds the key of each of its audiences
  *     an audience's key  ─decrypts─► the copies of the certificates that this audience needs
@@ -19,7 +19,7 @@
  * edge costs one small record, and so does a renewal. After an edge has left an audience, the
  * audience gets a new key before another certificate is encrypted for it.
  *
- * The key of a module's secrets is shared like a private key, with the edges whose sites name the module.
+ * The key of a state machine's secrets is shared like a private key, with the edges whose sites name the machine.
  *
  * Three things must never happen. An edge must not be able to decrypt a private key that no site of
  * its groups has ever used. An edge must not be able to decrypt a private key that was stored after
@@ -36,7 +36,7 @@ import { MACHINE_SECRETS } from '../../../platform/machine-secrets.ts'
 import { commit, type RecordFeed } from '../../../platform/records.ts'
 import type { Store } from '../../../server/site-manager/interface.ts'
 import type { Certificates } from '../certificates.ts'
-import { secretsOf } from '../store.ts'
+import { hasSameItems, secretsOf } from '../store.ts'
 import {
   audiencesOfCertificates,
   audiencesOfEdge,
@@ -147,8 +147,8 @@ export class KeySharer {
     if (roster.size + shared.grants.size + shared.audiences.size + shared.copies.size === 0) return
 
     const state = await store.read()
-    const modules = await MACHINE_SECRETS.all(options.node)
-    const enrolled = [...roster.all().values()]
+    const machines = await MACHINE_SECRETS.all(options.node)
+    const edges = [...roster.all().values()]
     const placement = await this.#options.placement()
 
     const inputs = [
@@ -156,45 +156,27 @@ export class KeySharer {
       state,
       placement,
       minute,
-      ...enrolled,
-      ...modules.map(({ index }) => index),
+      ...edges,
+      ...machines.map(({ index }) => index),
     ]
-    const upToDate = this.#upToDateInputs
-    if (
-      upToDate.length === inputs.length &&
-      upToDate.every((source, index) => source === inputs[index])
-    )
-      return
+    if (hasSameItems(inputs, this.#upToDateInputs)) return
 
-    const audiencesByCertificate = audiencesOfCertificates(
-      placement,
-      state,
-      options.clock.clusterMs(),
-    )
+    const audiences = audiencesOfCertificates(placement, state, options.clock.clusterMs())
     const keys = new Map<string, KeyToShare>()
     for (const [name, { issued }] of state.certificates)
-      if (issued) keys.set(name, { issued, audiences: audiencesByCertificate.get(name) ?? [] })
-    for (const stored of modules) {
+      if (issued) keys.set(name, { issued, audiences: audiences.get(name) ?? [] })
+    for (const stored of machines) {
       const { id, encryptedKey } = stored.json()
       keys.set(copyNameOfMachine(stored.id), {
         issued: { fingerprint: id, storedAt: 0, encryptedKey },
         audiences: audiencesOfMachine(placement, stored.id),
       })
     }
-    const sharing: SharingState = {
-      shared,
-      // This is the members' key from the key file.
-      storeKey: gateway.storeKey(),
-      edges: new Map(
-        enrolled.map(({ name, key }) => [
-          name,
-          { key, audiences: audiencesOfEdge(placement, name) },
-        ]),
-      ),
-      certificates: keys,
-    }
-
-    const operations = nextWrite(sharing)
+    const receivers: SharingState['edges'] = new Map(
+      edges.map(({ name, key }) => [name, { key, audiences: audiencesOfEdge(placement, name) }]),
+    )
+    const storeKey = gateway.storeKey()
+    const operations = nextWrite({ shared, storeKey, edges: receivers, certificates: keys })
     if (operations.length === 0) this.#upToDateInputs = inputs
     else if (!(await commit(options.node, operations)))
       throw new Error('another leader has written')

@@ -50,19 +50,9 @@ export function buildChain(
   return [...chain.values()]
 }
 
-/** Returns the certificate's quoted name, for messages. */
-export function quotedSubjectName({ subject }: X509Certificate): string {
-  return quotedName(subject)
-}
-
-/** Returns the quoted name of the certificate's issuer, for messages. */
-export function quotedIssuerName({ issuer }: X509Certificate): string {
-  return quotedName(issuer)
-}
-
 /**
- * Returns the quoted common name, or else the whole name. A certificate may have no subject at all.
+ * For messages: returns the quoted common name of a subject or an issuer, or else the whole name. A certificate may have no subject at all.
  */
-function quotedName(name: string | undefined = ''): string {
+export function quotedName(name: string | undefined = ''): string {
   return JSON.stringify((/^CN=(.*)/m.exec(name)?.[1] ?? name.replaceAll('\n', ', ')).slice(0, 100))
 }

@@ -4,26 +4,24 @@
  * missing intermediate from the stored certificates.
  *
  *     contents.ts, containers.ts   parse the file formats
- *     purpose.ts                   checks that the certificate is valid, and is one for servers
  *     chain.ts                     finds its issuers
  *
  * What must never happen: a chain that clients accept is replaced by one that they refuse; a part
- * of the input is left out without a warning. Import this module on demand, because its libraries
+ * of the input is left out without a warning. Import this file on demand, because its libraries
  * are large.
  */
+
 import type { KeyObject, X509Certificate } from 'node:crypto'
 import { keyText } from '../../../lib/os/key-pairs.ts'
-import { certificatesIn, type KeyPair, readKeyPair } from '../pem.ts'
 import {
-  buildChain,
-  isAnchored,
-  isIssuedBy,
-  isRoot,
-  quotedIssuerName,
-  quotedSubjectName,
-} from './chain.ts'
+  KeyUsageFlags,
+  KeyUsagesExtension,
+  X509Certificate as Parsed,
+} from '../../../lib/os/x509.ts'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
+import { certificatesIn, type KeyPair, readKeyPair } from '../pem.ts'
+import { buildChain, isAnchored, isIssuedBy, isRoot, quotedName } from './chain.ts'
 import { type Contents, contentsOf, IMPORT_CERTIFICATES_MAX, type InputFile } from './contents.ts'
-import { isValidAt, strictWarningsOf, whyNotValidAt, whyUnfit } from './purpose.ts'
 
 /** The result of an import. `pair` is the certificate chain with its private key. */
 export interface Import {
@@ -69,7 +67,7 @@ export function readImport(
   )
   if (chain.length === 1 && invalidIssuer !== undefined) {
     throw new Error(
-      `the intermediate certificate ${quotedSubjectName(invalidIssuer)} ${whyNotValidAt(invalidIssuer, now)}: get the current one from the CA`,
+      `the intermediate certificate ${quotedName(invalidIssuer.subject)} ${whyNotValidAt(invalidIssuer, now)}: get the current one from the CA`,
     )
   }
 
@@ -110,7 +108,9 @@ export function withStoredIntermediates(
     ...given,
     ...known.filter(certificate => given.every(present => present.subject !== certificate.subject)),
   ])
-  const added = chain.filter(certificate => !given.includes(certificate)).map(quotedSubjectName)
+  const added = chain
+    .filter(certificate => !given.includes(certificate))
+    .map(({ subject }) => quotedName(subject))
   if (added.length > 0) {
     const text = `the intermediate certificate ${added.join(', ')} was missing, and is taken from a stored chain`
     return { pair: readKeyPair(chain.join('') + keyText(pair.key)), warnings: [...warnings, text] }
@@ -139,7 +139,7 @@ export function missingIssuerOf({ chain }: KeyPair): string | null {
   if (leaf === undefined || issuer !== undefined || isAnchored(leaf)) return null
   const url = /^CA Issuers - URI:(https?:\/\/[!-~]{1,200})$/m.exec(leaf.infoAccess ?? '')?.[1]
   const source = url ?? 'chain.pem, fullchain.pem or the CA bundle'
-  return `the issuer ${quotedIssuerName(leaf)} is missing: unless it is a root, clients refuse the certificate without that intermediate. Give the issuer's certificate too (${source})`
+  return `the issuer ${quotedName(leaf.issuer)} is missing: unless it is a root, clients refuse the certificate without that intermediate. Give the issuer's certificate too (${source})`
 }
 
 function intermediatesIn(chains: readonly string[]): X509Certificate[] {
@@ -196,9 +196,80 @@ function unusedPartWarnings(
   return [
     ...unused
       .slice(0, NAMED_MAX)
-      .map(certificate => `${quotedSubjectName(certificate)}, which ${reason(certificate)}`),
+      .map(certificate => `${quotedName(certificate.subject)}, which ${reason(certificate)}`),
     ...(unused.length > NAMED_MAX ? [`${unused.length - NAMED_MAX} further certificates`] : []),
     ...[...new Set(otherLabels)].slice(0, NAMED_MAX).map(label => `the ${label.toLowerCase()}`),
     ...(isEmpty ? ['all, since it has no certificate or key'] : []),
   ].map(what => `left out of ${file}: ${what}`)
+}
+
+// Checks for `cert import` whether TLS clients would accept a certificate from a server: it must be
+// valid now, and its extensions must allow that use (RFC 5280, 4.2.1). The texts are worded for the
+// operator.
+
+/** The object identifier of the extended key usage `serverAuth`. */
+const SERVER_AUTH = '1.3.6.1.5.5.7.3.1'
+const PURPOSES: Readonly<Record<string, string>> = {
+  '1.3.6.1.5.5.7.3.2': 'TLS clients',
+  '1.3.6.1.5.5.7.3.3': 'signing code',
+  '1.3.6.1.5.5.7.3.4': 'e-mail',
+}
+/** This extension marks a precertificate (RFC 6962, 3.1). */
+const POISON = '1.3.6.1.4.1.11129.2.4.3'
+const HANDSHAKE_USAGES =
+  KeyUsageFlags.digitalSignature | KeyUsageFlags.keyEncipherment | KeyUsageFlags.keyAgreement
+const CLOCK_SKEW_MS = 60_000
+
+function isValidAt({ validFrom, validTo }: X509Certificate, now: number): boolean {
+  return Date.parse(validFrom) <= now + CLOCK_SKEW_MS && now < Date.parse(validTo)
+}
+
+/** Says why a certificate is not valid now: it has expired, or is not valid yet. */
+function whyNotValidAt({ validFrom, validTo }: X509Certificate, now: number): string {
+  const time = (text: string): string => new Date(text).toISOString()
+  return Date.parse(validTo) <= now
+    ? `expired at ${time(validTo)}`
+    : `is not valid before ${time(validFrom)}`
+}
+
+/** Returns why a server cannot use the certificate, or null if it can. */
+function whyUnfit(leaf: X509Certificate, now: number): string | null {
+  if (!isValidAt(leaf, now)) return `the certificate ${whyNotValidAt(leaf, now)}`
+
+  const parsed = parsedOrNull(() => new Parsed(leaf.raw))
+  const usages = parsedOrNull(() => parsed?.getExtension(KeyUsagesExtension)?.usages)
+  const allowsHandshakes = typeof usages !== 'number' || (usages & HANDSHAKE_USAGES) !== 0
+
+  // `openssl req -x509` marks every certificate as a CA, even a server's. The CA flag is therefore
+  // tolerated if the certificate has a host name and allows handshakes.
+  const hasHost =
+    /(^|, )DNS:/.test(leaf.subjectAltName ?? '') || /^CN=(\S+\.\S+|localhost)$/m.test(leaf.subject)
+  if (leaf.ca && !(hasHost && allowsHandshakes)) {
+    return `the private key belongs to ${quotedName(leaf.subject)}, which is the certificate of a CA, not of a server`
+  }
+
+  // Despite its name, Node's `keyUsage` lists the extended key usages.
+  const purposes: readonly string[] | undefined = leaf.keyUsage
+  if (purposes !== undefined && !purposes.includes(SERVER_AUTH)) {
+    const named = purposes.map(id => PURPOSES[id] ?? id).join(', ')
+    return `the certificate is not for servers: its extended key usage is ${named}, and lacks serverAuth`
+  }
+  if (!allowsHandshakes)
+    return 'the certificate is not for servers: its key usage lacks digitalSignature'
+
+  if (parsedOrNull(() => parsed?.getExtension(POISON))) {
+    return 'this is a precertificate from a transparency log, which clients refuse: get the certificate from the CA'
+  }
+  return null
+}
+
+/**
+ * Warns if a certificate that has passed `whyUnfit` is marked as a CA. A self-signed certificate
+ * gets no warning: it is a placeholder, which no browser accepts anyway.
+ */
+function strictWarningsOf(leaf: X509Certificate): string[] {
+  if (!leaf.ca || isRoot(leaf)) return []
+  return [
+    `${quotedName(leaf.subject)} is marked as the certificate of a CA (CA:TRUE), which some clients refuse from a server`,
+  ]
 }

@@ -7,7 +7,9 @@
  * A gateway reports two digests for each site that it serves: one of the site's id, and one of all
  * its names. The second digest shows that the gateway also has the latest aliases.
  */
+
 import type { Clock } from '../../../lib/os/clock.ts'
+import { withoutOverlap } from '../../../lib/os/one-at-a-time.ts'
 import { siteDigest } from '../compiled/messages.ts'
 import type { GatewayReport } from '../messages.ts'
 
@@ -27,18 +29,15 @@ type ShouldServe = (node: string, site: string) => boolean
 export class OrderGate {
   readonly #fetchReports: FetchReports
   readonly #shouldServe: ShouldServe
-  readonly #clock: Pick<Clock, 'now'>
+  readonly #clock: Clock
   /** The time when a gateway first reported each site, by the digest of the site's names. */
   #servedSince = new Map<string, number>()
   /** The digests of the sites whose orders may start, and the time when that was determined. */
   #ready = { sites: new Set<string>(), at: 0 }
-  #isAsking = false
+  #waiting: readonly (readonly string[])[] = []
+  readonly #ask = withoutOverlap(() => this.#askGateways(this.#waiting).catch(() => {}))
 
-  constructor(
-    reports: FetchReports,
-    clock: Pick<Clock, 'now'>,
-    shouldServe: ShouldServe = () => true,
-  ) {
+  constructor(reports: FetchReports, clock: Clock, shouldServe: ShouldServe = () => true) {
     this.#shouldServe = shouldServe
     this.#fetchReports = reports
     this.#clock = clock
@@ -46,10 +45,8 @@ export class OrderGate {
 
   /** Whether a certificate for a site with these names may be ordered now. */
   mayOrder(names: readonly string[]): boolean {
-    return (
-      this.#clock.now() - this.#ready.at < REPORT_MAX_AGE_MS &&
-      this.#ready.sites.has(siteDigest(names))
-    )
+    const { at, sites } = this.#ready
+    return this.#clock.now() - at < REPORT_MAX_AGE_MS && sites.has(siteDigest(names))
   }
 
   /**
@@ -58,13 +55,8 @@ export class OrderGate {
    * @param waiting the host names of each site whose order waits; the first name is the site's id
    */
   askInBackground(waiting: readonly (readonly string[])[]): void {
-    if (this.#isAsking) return
-    this.#isAsking = true
-    void this.#askGateways(waiting)
-      .catch(() => {})
-      .finally(() => {
-        this.#isAsking = false
-      })
+    this.#waiting = waiting
+    this.#ask()
   }
 
   /**
@@ -88,11 +80,8 @@ export class OrderGate {
       const namesDigest = siteDigest(names)
       const firstServedAt = this.#servedSince.get(namesDigest) ?? now
       servedSince.set(namesDigest, firstServedAt)
-      if (
-        now - firstServedAt >= SLOW_GATEWAY_WAIT_MS ||
-        responsible.every(({ sites }) => sites.has(namesDigest))
-      )
-        ready.add(namesDigest)
+      const isOnAll = responsible.every(({ sites }) => sites.has(namesDigest))
+      if (isOnAll || now - firstServedAt >= SLOW_GATEWAY_WAIT_MS) ready.add(namesDigest)
     }
 
     this.#servedSince = servedSince

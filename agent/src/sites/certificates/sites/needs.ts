@@ -91,14 +91,11 @@ export class CertificateIndex {
       else for (const name of wanted?.names ?? []) this.#operatorOrders.set(name, record)
     }
 
-    const chooseAmong = (isIn: (record: Certificate) => boolean) =>
-      bestCertificateByHost(
-        valid.filter(({ record }) => isIn(record)),
-        now,
-      )
-    this.#served = chooseAmong(() => true)
-    this.#withoutLeftOvers = chooseAmong(({ isLeftOver }) => !isLeftOver)
-    this.#operatorCertificates = chooseAmong(isOperatorManaged)
+    const current = valid.filter(({ record }) => !record.isLeftOver)
+    const ofOperators = valid.filter(({ record }) => isOperatorManaged(record))
+    this.#served = bestCertificateByHost(valid, now)
+    this.#withoutLeftOvers = bestCertificateByHost(current, now)
+    this.#operatorCertificates = bestCertificateByHost(ofOperators, now)
   }
 
   /** Returns the valid certificate that visitors get for a name. */
@@ -150,11 +147,8 @@ export function certificateNeedOf(
   const namesToCertify =
     uncoveredHosts.length === 0 && hosts.length > 0 ? [] : allNames.filter(isUncovered)
 
-  const recordName = recordNameFor(
-    index,
-    id,
-    uncoveredHosts.length > 0 ? uncoveredHosts : namesToCertify,
-  )
+  const candidates = uncoveredHosts.length > 0 ? uncoveredHosts : namesToCertify
+  const recordName = recordNameFor(index, id, candidates)
   const earlier = index.state.certificates.get(recordName ?? '')
   const directory = chooseDirectory(index.state, site, namesToCertify, earlier)
 

@@ -25,13 +25,11 @@ import {
 import { clusterClock } from '../../../lib/os/cluster-clock.ts'
 import { createKeyPair, keyText } from '../../../lib/os/key-pairs.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
-import type { StoreKey } from '../../../platform/key-file.ts'
-import type { Operation } from '../../../store/api/kv/transaction.ts'
 import { encryptKeyPair, type KeyPair, uncheckedPair } from '../pem.ts'
 import { isSameAttempt, renewalTime } from '../schedule.ts'
 import {
   type Certificate,
-  type CertificateStore,
+  type ChangeContext,
   INTERNAL_CA,
   type InternalCaRoot,
   issuedCertificates,
@@ -51,12 +49,6 @@ const BRIDGES_MAX = 4
 /** The maximum number of certificates in one write. */
 const BATCH = 250
 
-export interface CaContext {
-  readonly store: CertificateStore
-  change(plan: (state: State) => readonly Operation[]): Promise<void>
-  storeKey(): StoreKey
-}
-
 /** Returns the certificates that the internal CA should have issued or renewed by now. */
 export function dueAtInternalCa({ certificates }: State, now: number): Certificate[] {
   return [...certificates.values()].filter(
@@ -65,7 +57,7 @@ export function dueAtInternalCa({ certificates }: State, now: number): Certifica
 }
 
 /** Signs and stores up to `BATCH` of the due certificates. */
-export async function issueDueCertificates(context: CaContext): Promise<void> {
+export async function issueDueCertificates(context: ChangeContext): Promise<void> {
   const due = dueAtInternalCa(await context.store.read(), clusterClock.ms()).slice(0, BATCH)
   if (due.length === 0) return
 
@@ -102,7 +94,7 @@ export async function issueDueCertificates(context: CaContext): Promise<void> {
  * lifetime, the root certificate is signed again with a later expiry.
  * @throws Error for the operator
  */
-export async function ensureRoot(context: CaContext): Promise<InternalCaRoot> {
+export async function ensureRoot(context: ChangeContext): Promise<InternalCaRoot> {
   const state = await context.store.read()
   const root = rootOf(state)
   const storeKey = context.storeKey()
@@ -130,7 +122,7 @@ export async function ensureRoot(context: CaContext): Promise<InternalCaRoot> {
  * @param rotationId is stored as the root's `round`; a second call with the same value changes
  * nothing
  */
-export async function replaceRoot(context: CaContext, rotationId: string): Promise<void> {
+export async function replaceRoot(context: ChangeContext, rotationId: string): Promise<void> {
   const old = rootOf(await context.store.read())
   if (old === null || old.round === rotationId) return
 
@@ -167,7 +159,7 @@ function selfSigned(name: string, key: string): Pick<InternalCaRoot, 'pem' | 'no
  * store has afterwards.
  */
 async function storeRoot(
-  context: CaContext,
+  context: ChangeContext,
   old: InternalCaRoot | null,
   root: Omit<InternalCaRoot, 'encryptedKey'>,
   key: string,

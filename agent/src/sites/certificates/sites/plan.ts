@@ -9,10 +9,10 @@
  * `INTERNAL_CA` for the internal CA. The "operators' certificates" come from `cert add` and
  * `cert import`. `index` is the stored state, with look-ups by host name.
  */
+
 import { isDeepStrictEqual } from 'node:util'
-import { isWildcard } from '../../model/host-names.ts'
 import type { SiteTls } from '../../model/sites/certificate.ts'
-import { emptyCertificate, isSameRequest, renewalTime } from '../schedule.ts'
+import { emptyCertificate, isSameRequest, renewalTime, usesDns } from '../schedule.ts'
 import {
   type AcmeCa,
   CERTIFICATES_MAX,
@@ -175,8 +175,7 @@ function withSiteRequest(
 /** Whether an order is due and uses HTTP-01 challenges, which the gateways must answer. */
 function needsGateways({ wanted, orderAt }: Certificate, now: number): boolean {
   if (wanted === null || orderAt > now) return false
-  const { directory, dns } = wanted.settings
-  return directory !== INTERNAL_CA && !dns && !wanted.names.some(isWildcard)
+  return wanted.settings.directory !== INTERNAL_CA && !usesDns(wanted)
 }
 
 /**

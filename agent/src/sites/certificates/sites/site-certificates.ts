@@ -18,6 +18,7 @@
  * the name of the certificate's record. A `CertificateIndex` is the stored state, with look-ups by
  * host name.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Cancel } from '../../../lib/os/clock.ts'
 import { clusterClock } from '../../../lib/os/cluster-clock.ts'
@@ -33,13 +34,20 @@ import type {
   SiteTls,
 } from '../../model/sites/certificate.ts'
 import type { Certificates } from '../certificates.ts'
-import { CLUSTER_AS_AUTHOR, createWriteWithHistory } from '../recording.ts'
+import { CLUSTER_AS_AUTHOR, changeContextOf, createWriteWithHistory } from '../recording.ts'
 import { ensureStoreKey, registerAccount } from '../requests.ts'
 import { withOrderDueNow } from '../schedule.ts'
-import { INTERNAL_CA, put, type State, type WantedCertificate, type Write } from '../store.ts'
+import {
+  type ChangeContext,
+  INTERNAL_CA,
+  put,
+  type State,
+  type WantedCertificate,
+  type Write,
+} from '../store.ts'
 import { OrderGate, type ServedSites } from './gate.ts'
 import { allSiteNames, CertificateIndex, certificateNeedOf } from './needs.ts'
-import { type CaContext, dueAtInternalCa, ensureRoot, issueDueCertificates } from './own-ca.ts'
+import { dueAtInternalCa, ensureRoot, issueDueCertificates } from './own-ca.ts'
 import { type Plan, planSiteCertificates } from './plan.ts'
 import { describeSiteCertificate, hasWantedCertificate, siteTlsError } from './state.ts'
 import { UnservedSites } from './unserved.ts'
@@ -90,7 +98,7 @@ export class SiteCertificateReconciler implements SiteCertificates {
   readonly #sites: StoredSites
   readonly #write: Write
   /** Gives the internal CA access to the store. This class makes its own writes through it too. */
-  readonly #caContext: CaContext
+  readonly #caContext: ChangeContext
   /** Delays a site's order until the gateways can answer its challenges. */
   readonly #orderGate: OrderGate
   /** Finds the sites whose certificate has not reached this host's nginx. */
@@ -109,20 +117,13 @@ export class SiteCertificateReconciler implements SiteCertificates {
   #pausedUntil = Number.NEGATIVE_INFINITY
 
   constructor(certificates: Certificates, sites: StoredSites) {
-    const { store, gateway, options } = certificates
+    const { store, options } = certificates
     this.#certificates = certificates
     this.#sites = sites
     this.#write = createWriteWithHistory(options.node, store, CLUSTER_AS_AUTHOR)
-    this.#orderGate = new OrderGate(
-      digests => this.#gatewayReports(digests),
-      options.clock,
-      sites.isFor,
-    )
-    this.#caContext = {
-      store,
-      change: plan => store.change(this.#write, plan),
-      storeKey: () => gateway.storeKey(),
-    }
+    const reports = (digests: readonly string[]) => this.#gatewayReports(digests)
+    this.#orderGate = new OrderGate(reports, options.clock, sites.isFor)
+    this.#caContext = changeContextOf(certificates, this.#write)
   }
 
   start(): Cancel {
@@ -168,13 +169,8 @@ export class SiteCertificateReconciler implements SiteCertificates {
     // The gateway is stuck if errors have kept it from offering the compiler any certificates.
     const { isStuck } = gateway
     if (generation === null && !isStuck) return []
-    const facts = {
-      sites: this.#sites.now(),
-      certificates: this.#indexOf(),
-      report: gateway.report(),
-      generation,
-      isStuck,
-    }
+    const stored = { sites: this.#sites.now(), certificates: this.#indexOf() }
+    const facts = { ...stored, report: gateway.report(), generation, isStuck }
     return this.#unserved.problems(facts, options.clock.now())
   }
 
@@ -299,11 +295,9 @@ export class SiteCertificateReconciler implements SiteCertificates {
 
   #indexOf(state: State = this.#certificates.store.state): CertificateIndex {
     const now = clusterClock.ms()
-    if (
-      this.#cachedIndex?.state !== state ||
-      Math.abs(now - this.#cachedIndex.now) > INDEX_MAX_AGE_MS
-    )
-      this.#cachedIndex = new CertificateIndex(state, now)
+    const last = this.#cachedIndex
+    if (last?.state === state && Math.abs(now - last.now) <= INDEX_MAX_AGE_MS) return last
+    this.#cachedIndex = new CertificateIndex(state, now)
     return this.#cachedIndex
   }
 

@@ -1,18 +1,19 @@
 /**
- * Gives `site-certificates.ts` the sites that need certificates. It reads them from the cluster's
- * stored rules (the `RuleBook`). The result has the stored sites of all gateway groups, and also
- * the "staged" sites: those of a running rollout, which only some gateways have applied so far.
+ * Reads what certificates need from the cluster's stored rules (the `RuleBook`): the sites that need certificates, and which
+ * gateways serve them. Both include the "staged" sites: those of a running rollout, which only some gateways have applied so far.
  */
 
+import { GATEWAY_KIND, GROUP_KIND, type Labels } from '../../../types/rules/groups.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Site } from '../../model/sites/site.ts'
+import type { Placement } from '../edges/audiences.ts'
+import { hasSameItems } from '../store.ts'
 import type { StoredSites } from './site-certificates.ts'
 
 const KIND = 'site'
 
 export function storedSites(rules: RuleBook): StoredSites {
-  const kind = rules.kinds.find(({ name }) => name === KIND)
-  const stored = (): ReadonlyMap<string, Site> => (kind ? rules.all(kind) : new Map())
+  const stored = () => rulesOfKind<Site>(rules, KIND)
   let sites = new Map<string, Site>()
   /**
    * The rule objects from which `sites` was built. Comparing them shows whether a site has changed.
@@ -22,17 +23,10 @@ export function storedSites(rules: RuleBook): StoredSites {
 
   /** Builds `sites` again if a site has changed, and returns whether one has. */
   const update = (): boolean => {
-    // A staged site is null if the rollout removes it.
-    const staged = rules.staged
-      .idsOf(KIND)
-      .map(id => [id, rules.staged.writes.get(`${KIND}/${id}`) as Site | null] as const)
+    const staged = stagedSites(rules)
     const next = [...stored().values(), ...staged.map(([, site]) => site)]
     needsFirstUpdate = false
-    if (
-      next.length === ruleObjects.length &&
-      next.every((site, index) => site === ruleObjects[index])
-    )
-      return false
+    if (hasSameItems(next, ruleObjects)) return false
 
     ruleObjects = next
     sites = new Map(stored())
@@ -74,4 +68,52 @@ function withStaged(stored: Site | undefined, staged: Site): Site {
   const { aliases = [] } = stored
   const added = (staged.aliases ?? []).filter(name => !aliases.includes(name))
   return added.length === 0 ? stored : { ...stored, aliases: [...aliases, ...added] }
+}
+
+// Reads the "placement" from the stored rules: the group of each site, the label selector of each
+// group, and the labels of each gateway. From these, `audiences.ts` decides which edge gets which
+// certificate.
+
+/**
+ * Returns a function that reads the placement, including everything that this node has applied. It
+ * returns the same object until one of these rules changes.
+ */
+export function createPlacementReader(rules: RuleBook): () => Promise<Placement> {
+  let last: { readonly sources: readonly unknown[]; readonly placement: Placement } | null = null
+  return async () => {
+    // This waits until the rule book has read all entries that this node has applied.
+    await rules.current()
+
+    // The sites of a running rollout count too, unless the rollout removes them or switches them
+    // off.
+    const staged = stagedSites(rules).flatMap(([id, site]) =>
+      site && !site.off ? [[id, site] as const] : [],
+    )
+    const sites = [...rulesOfKind<Site>(rules, KIND), ...staged]
+    const groups = [...rulesOfKind<{ select: Labels }>(rules, GROUP_KIND)]
+    const gateways = [...rulesOfKind<{ labels: Labels }>(rules, GATEWAY_KIND)]
+
+    // `sources` are the rule objects from which the placement is built.
+    const sources = [...sites, ...groups, ...gateways].map(([, rule]) => rule)
+    // A rule is a new object after each change, so comparing identities detects any change.
+    if (last && hasSameItems(last.sources, sources)) return last.placement
+
+    const placement: Placement = {
+      sites,
+      groups: new Map(groups.map(([name, { select }]) => [name, select])),
+      labels: new Map(gateways.map(([name, { labels }]) => [name, labels])),
+    }
+    last = { sources, placement }
+    return placement
+  }
+}
+
+function rulesOfKind<Rule>(rules: RuleBook, name: string): ReadonlyMap<string, Rule> {
+  const kind = rules.kinds.find(candidate => candidate.name === name)
+  return kind ? (rules.all(kind) as ReadonlyMap<string, Rule>) : new Map()
+}
+
+/** A site is null if the rollout removes it. */
+function stagedSites({ staged }: RuleBook): (readonly [id: string, site: Site | null])[] {
+  return staged.idsOf(KIND).map(id => [id, staged.writes.get(`${KIND}/${id}`) as Site | null])
 }

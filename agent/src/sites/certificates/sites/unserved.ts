@@ -11,6 +11,7 @@ import type { SiteTls } from '../../model/sites/certificate.ts'
 import { siteDigest } from '../compiled/messages.ts'
 import type { RunningGeneration } from '../compiled/source.ts'
 import type { GatewayReport } from '../messages.ts'
+import { hasSameItems } from '../store.ts'
 import { allSiteNames, type CertificateIndex } from './needs.ts'
 
 /** A new certificate may take this long to reach nginx before that is a problem. */
@@ -46,10 +47,8 @@ type SitesWithoutCertificate = ReadonlyMap<string, Pick<SiteProblem, 'isServed'>
 export class UnservedSites {
   /** The time since which each site's certificate is missing, in monotonic ms. */
   #missingSince = new Map<string, number>()
-  #last: {
-    readonly sources: readonly unknown[]
-    readonly missing: SitesWithoutCertificate
-  } | null = null
+  #lastSources: readonly unknown[] = []
+  #missing: SitesWithoutCertificate = new Map()
 
   /**
    * Returns the sites whose certificate is overdue. Call it regularly, so that the grace period
@@ -81,10 +80,9 @@ export class UnservedSites {
     const { sites, certificates, report, generation, isStuck } = facts
     const { served, fixed, sites: running } = generation ?? {}
     const sources = [sites, certificates, report.served.join(), served, fixed, running, isStuck]
-    const last = this.#last
-    if (last?.sources.every((source, index) => source === sources[index])) return last.missing
-    this.#last = { sources, missing: missingIn(facts) }
-    return this.#last.missing
+    if (!hasSameItems(sources, this.#lastSources)) this.#missing = missingIn(facts)
+    this.#lastSources = sources
+    return this.#missing
   }
 }
 

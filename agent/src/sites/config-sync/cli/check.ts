@@ -49,14 +49,8 @@ async function testWithNginx(
     const withCertificates = withStoredCertificates(files, join(dirname(main), link))
     const release = store.write(withCertificates, { index: 0, digest })
 
-    const paths = {
-      binary: nginx,
-      mainFile: main,
-      prefix: null,
-      pidFile: null,
-      linkName: link,
-      workDirectory,
-    }
+    const control = { binary: nginx, mainFile: main, prefix: null, pidFile: null }
+    const paths = { ...control, linkName: link, workDirectory }
     const result = await new ReleaseNginx(paths).check(release.directory)
 
     // `unincluded` means that the main file does not include the release at all.

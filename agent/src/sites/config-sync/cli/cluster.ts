@@ -3,19 +3,18 @@
  * status and the stored files, and calling the routes of revisions below `/v1/structure/`.
  *
  * The cluster stores each nginx file as one key below a prefix, such as `nginx/http.d/shop.conf`. These are the
- * configuration keys, and a revision is one numbered state of them. Config sync was first released as `structure`, and
- * routes and fields keep that name.
+ * configuration keys, and a revision is one numbered state of them.
  */
 
 import { randomUUID } from 'node:crypto'
-import { answerError, type ClientRequest, jsonRequest, parseBody } from '../../../cli/client.ts'
-import { CommandError, failure } from '../../../cli/command-error.ts'
+import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
+import { type CommandError, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { fetchMemberStatuses } from '../../../cli/member-statuses.ts'
 import type { ConfigSyncStatus } from '../../../types/gateways/config-sync-status.ts'
 import { siteManagerAbsence } from '../../../types/site-manager-absence.ts'
 import type { ChangeResult, FleetStatus } from '../api-types.ts'
-import { type KvRow, readPrefix } from '../companion/agent.ts'
+import { type KeysAtIndex, readPrefix } from '../companion/agent.ts'
 import { isOfNginxFolder } from '../companion/release-files.ts'
 import type { Files } from '../revisions/files.ts'
 import type { RollbackRequest } from '../revisions/requests.ts'
@@ -25,9 +24,9 @@ const ENDPOINT_IS_GATEWAY =
 
 export interface MemberStatus {
   readonly id: string
-  /** Why the member's fleet is away, if it is. */
+  /** Why the member's site manager is away, if it is. */
   readonly absence?: string
-  /** Null if the member does not respond, or its fleet is away. */
+  /** Null if the member does not respond, or its site manager is away. */
   readonly status: { readonly structure?: ConfigSyncStatus | null } | null
 }
 
@@ -35,17 +34,13 @@ export interface MemberStatus {
  * The configuration keys at one log index, both as the store returns them (`rows`) and as files by
  * name.
  */
-export interface StoredFiles {
+export interface StoredFiles extends KeysAtIndex {
   readonly prefix: string
-  readonly index: number
-  readonly rows: readonly KvRow[]
   readonly files: Files
 }
 
-export async function fetchMembers({
-  client,
-  installed,
-}: Context): Promise<readonly MemberStatus[]> {
+export async function fetchMembers(context: Context): Promise<readonly MemberStatus[]> {
+  const { client, installed } = context
   // `installed` is the configuration of the agent on this host, if there is one.
   const { nodes } = await fetchMemberStatuses(client, installed, { onlyGateways: true })
   return nodes.map(node => {
@@ -82,62 +77,34 @@ export async function fetchStoredFiles(
   return { prefix, index, rows, files }
 }
 
-/**
- * Calls `/v1/structure/<path>`, with POST if there is a body. If the endpoint keeps no revisions, because it is a gateway or
- * its config sync is off, the result is an error that says so.
- */
-async function askRevisionRoute<T>(
-  { client }: Context,
-  path: string,
-  body?: object,
-): Promise<T | CommandError> {
-  const fullPath = `/v1/structure/${path}`
-  const request: Omit<ClientRequest, 'repeatable'> =
-    body === undefined
-      ? { method: 'GET', path: fullPath }
-      : jsonRequest('POST', fullPath, { id: randomUUID(), ...body })
-  const answer = await client.send({ ...request, repeatable: true })
-  if (answer.status === 200) return parseBody<T>(answer)
-
-  const error = answerError(answer)
-  if (error.code === 'STRUCTURE_OFF') return error
-  const isRefusedByNginx = answer.status === 400 && answer.headers['x-raft-served-by'] !== 'agent'
-  if (isRefusedByNginx) return failure(ENDPOINT_IS_GATEWAY)
-  throw error
-}
-
-/** Returns null if the endpoint keeps no revisions. */
-export async function tryRevisionRoute<T>(
-  context: Context,
-  path: string,
-  body?: object,
-): Promise<T | null> {
-  const answer = await askRevisionRoute<T>(context, path, body)
-  return answer instanceof CommandError ? null : answer
-}
-
-/** @throws CommandError if the endpoint keeps no revisions */
+/** Calls `/v1/structure/<path>`, with POST if there is a body. @throws CommandError */
 export async function callRevisionRoute<T>(
   context: Context,
-  path: string,
+  route: string,
   body?: object,
 ): Promise<T> {
-  const answer = await askRevisionRoute<T>(context, path, body)
-  if (answer instanceof CommandError) throw answer
-  return answer
+  const path = `/v1/structure/${route}`
+  const post = body && jsonRequest('POST', path, { id: randomUUID(), ...body })
+  const answer = await context.client.send({ method: 'GET', path, ...post, repeatable: true })
+  if (answer.status === 200) return parseBody<T>(answer)
+  const isRefusedByNginx = answer.status === 400 && answer.headers['x-raft-served-by'] !== 'agent'
+  throw isRefusedByNginx ? failure(ENDPOINT_IS_GATEWAY) : answerError(answer)
+}
+
+/** For `.catch`: returns null if the endpoint keeps no revisions, because it is a gateway or its config sync is off. */
+export function nullIfNoRevisions(error: CommandError): null {
+  if (error.code === 'STRUCTURE_OFF' || error.message === ENDPOINT_IS_GATEWAY) return null
+  throw error
 }
 
 /**
  * Returns the newest revision and what each gateway runs, or null if the endpoint keeps no
  * revisions.
- * @param asksEdges also ask the edges (gateways that are not Raft members), which costs one message for each edge
+ * @param asksEdges also ask the edges, which costs one message for each edge
  */
-export async function fetchFleetStatus(
-  context: Context,
-  asksEdges = false,
-): Promise<FleetStatus | null> {
-  const status = await tryRevisionRoute<FleetStatus>(context, asksEdges ? 'status?edges' : 'status')
-  return status?.gateways === undefined ? null : status
+export function fetchFleetStatus(context: Context, asksEdges = false): Promise<FleetStatus | null> {
+  const route = asksEdges ? 'status?edges' : 'status'
+  return callRevisionRoute<FleetStatus>(context, route).catch(nullIfNoRevisions)
 }
 
 export function sendRollback(context: Context, request: RollbackRequest): Promise<ChangeResult> {

@@ -17,7 +17,7 @@ import { type FileCheckReply, type FileQuestion, type HostNeed, PATHS_MAX } from
 import { distinctNeeds, needsOf } from '../companion/host-needs.ts'
 import { hostPathOf, isHostFile } from '../companion/release-files.ts'
 import { type Edits, type Files, hashOf } from '../revisions/files.ts'
-import { type StoredFiles, tryRevisionRoute } from './cluster.ts'
+import { callRevisionRoute, nullIfNoRevisions, type StoredFiles } from './cluster.ts'
 import type { NginxFolder } from './nginx-folder.ts'
 
 interface Push {
@@ -43,22 +43,19 @@ export async function checkGatewayFiles(
   isForced: boolean,
 ): Promise<void> {
   if (source === null) return checkDirectory(context, edits)
-  const ofEdits = (lists: NginxFolder['needs']) =>
-    new Set([...edits.keys()].flatMap(name => lists.get(name) ?? []))
+  const ofEdits = (lists: NginxFolder['needs']) => [...itemsOf(lists, edits)].map(harmlessLine)
+  const warn = (line: string) => context.stderr.write(`warning: ${line}\n`)
   for (const directive of ofEdits(source.unknown))
-    context.stderr.write(
-      `warning: no file is pushed for ${harmlessLine(directive)}: a variable chooses it, and none was found. Copy such files to the gateways yourself\n`,
+    warn(
+      `no file is pushed for ${directive}: a variable chooses it, and none was found. Copy such files to the gateways yourself`,
     )
-  context.checks.warn(
-    firstWarnings([...ofEdits(source.advisories)].map(text => harmlessLine(text))),
-  )
-  const faults = [...ofEdits(source.faults)].map(text => harmlessLine(text))
-  await confirmLosses(context, faults)
-  const required = ofEdits(source.needs)
+  context.checks.warn(firstWarnings(ofEdits(source.advisories)))
+  await confirmLosses(context, ofEdits(source.faults))
+
+  const required = itemsOf(source.needs, edits)
   const question = buildFileQuestion(source, stored.files, edits)
   if (question.needed.length + question.added.length + question.needs.length === 0) return
 
-  const warn = (line: string) => context.stderr.write(`warning: ${line}\n`)
   const reply = await askGateways(context, question).catch(error => {
     if (!(error instanceof CommandError) || error.status !== 403) throw error
     warn("the files of the other gateways were not checked: that needs an administrator's token")
@@ -106,11 +103,12 @@ async function checkDirectory(context: Context, edits: Edits): Promise<void> {
   if (reply !== null) await confirmLosses(context, differencesIn(reply))
 }
 
-/** Null if the agent lacks the route. */
+/** Null if the endpoint keeps no revisions. */
 function askGateways(context: Context, question: FileQuestion): Promise<FileCheckReply | null> {
   // The check is a POST that changes nothing, so `mayWrite` allows it even in a preview.
   const client = context.client.with({ mayWrite: true, timeoutMs: 20_000 })
-  return tryRevisionRoute<FileCheckReply>({ ...context, client }, 'check', question)
+  const reply = callRevisionRoute<FileCheckReply>({ ...context, client }, 'check', question)
+  return reply.catch(nullIfNoRevisions)
 }
 
 /** One line for each difference, with the gateways that have it. */
@@ -135,10 +133,8 @@ function buildFileQuestion(
   stored: Files,
   edits: Edits,
 ): FileQuestion & { readonly needs: readonly HostNeed[] } {
-  const all = [needs, mayNeed].flatMap(lists =>
-    [...edits.keys()].flatMap(name => lists.get(name) ?? []),
-  )
-  const needed = new Set([...new Set(all)].slice(0, PATHS_MAX))
+  const all = new Set([...itemsOf(needs, edits), ...itemsOf(mayNeed, edits)])
+  const needed = new Set([...all].slice(0, PATHS_MAX))
   const added = [...edits].flatMap(([name, content]) =>
     content === null || stored.has(name) || !isHostFile(name)
       ? []
@@ -156,4 +152,9 @@ function buildFileQuestion(
     .filter(({ kind, values: [path = ''] }) => kind !== 'path' || !isCovered(path))
     .slice(0, PATHS_MAX)
   return { needed: [...needed], added, needs: others }
+}
+
+/** Returns what the lists have for the edited files. */
+function itemsOf(lists: NginxFolder['needs'], edits: Edits): Set<string> {
+  return new Set([...edits.keys()].flatMap(name => lists.get(name) ?? []))
 }

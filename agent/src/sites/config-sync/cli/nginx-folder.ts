@@ -9,11 +9,12 @@
  *     links/nginx/sites-enabled/shop              a symbolic link; its value is the target
  */
 
-import { lstatSync, readFileSync, readlinkSync, statSync } from 'node:fs'
+import { lstatSync, readFileSync, readlinkSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname, join, relative, resolve } from 'node:path'
-import { failure } from '../../../cli/command-error.ts'
+import { failure, usageError } from '../../../cli/command-error.ts'
 import { isFile, isThere } from '../../../host/file-steps.ts'
 import { installedSettings } from '../../../host/settings.ts'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import {
   expandIncludes,
   filesMatching,
@@ -35,12 +36,19 @@ import { STREAM_LINE_FILE, STREAM_LINE_TEXT } from '../../../nginx/stream-line.t
 import { installationPaths, isWithin } from '../../../platform/settings/installation-paths.ts'
 import { COMPANION_DEFAULTS } from '../companion/command.ts'
 import { isInCertbotFolder } from '../companion/host-files.ts'
-import { FOLDER_BY_READERS, readersOfFile } from '../companion/readers.ts'
-import { FILE_TOO_LARGE, hostPathOf, isGenerated, LIMITS } from '../companion/release-files.ts'
+import { FOLDER_BY_READERS, readersOfFile } from '../companion/path-entry.ts'
+import {
+  EXCLUDED_FOLDER,
+  FILE_TOO_LARGE,
+  hostPathOf,
+  isExclusion,
+  isGenerated,
+  LIMITS,
+} from '../companion/release-files.ts'
 import type { Files } from '../revisions/files.ts'
+import { covers, excludedAmong } from '../revisions/own-files.ts'
+import { type FileFault, findCertificateFaults, findUnreadableFiles } from './file-faults.ts'
 import { ReferenceFinder, type References } from './references.ts'
-import { type FileFault, findCertificateFaults } from './served-certificates.ts'
-import { findUnreadableFiles } from './worker-files.ts'
 
 export interface NginxFolder {
   readonly folder: string
@@ -113,26 +121,9 @@ export async function readNginxFolder(
     ...findCertificateFaults(main, folder, Date.now()),
     ...findUnreadableFiles(main, folder, line => finder.referencesOf(line)?.paths ?? []),
   ]
-  const faults = textsByFile(
-    collector,
-    found.filter(fault => !fault.isAdvisory),
-  )
-  const advisories = textsByFile(
-    collector,
-    found.filter(fault => fault.isAdvisory),
-  )
-  const { files, needs, mayNeed, unknown } = collector
+  for (const fault of found) collector.addFault(fault)
+  const { files, needs, mayNeed, unknown, faults, advisories } = collector
   return { folder, files: new Map([...files].sort()), needs, mayNeed, unknown, faults, advisories }
-}
-
-function textsByFile(
-  collector: FileCollector,
-  faults: readonly FileFault[],
-): Map<string, string[]> {
-  const texts = new Map<string, string[]>()
-  for (const { text, paths } of faults)
-    for (const name of paths.flatMap(path => collector.namesOf(path))) append(texts, name, [text])
-  return texts
 }
 
 class FileCollector {
@@ -140,6 +131,8 @@ class FileCollector {
   readonly needs = new Map<string, string[]>()
   readonly mayNeed = new Map<string, string[]>()
   readonly unknown = new Map<string, string[]>()
+  readonly faults = new Map<string, string[]>()
+  readonly advisories = new Map<string, string[]>()
   /** The result of `add`, by path. */
   readonly #names = new Map<string, string[]>()
   readonly #folder: string
@@ -201,9 +194,10 @@ class FileCollector {
     return names
   }
 
-  /** The result of an earlier `add`. */
-  namesOf(path: string): readonly string[] {
-    return this.#names.get(path) ?? []
+  /** Notes a fault for each of its files that is pushed. */
+  addFault({ text, paths, isAdvisory }: FileFault): void {
+    for (const name of paths.flatMap(path => this.#names.get(path) ?? []))
+      append(isAdvisory ? this.advisories : this.faults, name, [text])
   }
 
   #addNew(path: string): string[] {
@@ -268,4 +262,74 @@ function append(lists: Map<string, string[]>, name: string, items: readonly stri
   const list = lists.get(name) ?? []
   for (const item of items) list.push(item)
   lists.set(name, list)
+}
+
+// Implements `config-sync push /etc/nginx --exclude PATH`. See ../revisions/own-files.ts.
+
+export interface ExcludeOptions {
+  readonly exclude?: readonly string[]
+  readonly force?: boolean
+}
+
+/** Reads nginx's folder without the excluded files, and with the keys of the stored and the new exclusions. */
+export async function readSharedFiles(
+  directory: string,
+  stored: Files,
+  options: ExcludeOptions = {},
+): Promise<NginxFolder> {
+  const folder = resolve(directory)
+  const exclusions = exclusionsOf(folder, stored, options)
+  const isOwn = isAmong(exclusions.map(name => hostPathOf(name, folder)))
+  const source = await readNginxFolder(directory, stored.keys(), isOwn)
+  const isExcluded = excludedAmong(exclusions)
+  const files = new Map([...source.files].filter(([name]) => !isExcluded(name)))
+  for (const name of exclusions) files.set(name, Buffer.alloc(0))
+  return { ...source, files }
+}
+
+/** The paths that the keys of a push exclude. */
+export function excludedPaths({ files, folder }: NginxFolder): string[] {
+  return [...files.keys()].filter(isExclusion).map(name => hostPathOf(name, folder))
+}
+
+/** A link and its target are excluded together: either would be of no use alone. */
+function exclusionsOf(folder: string, stored: Files, options: ExcludeOptions): string[] {
+  const given = (options.exclude ?? []).map(text => checkedPath(text, folder, stored, options))
+  const targets = given.map(realPath).filter(path => isWithin(path, folder))
+  const links = [...stored.keys()]
+    .filter(name => name.startsWith('links/'))
+    .map(name => hostPathOf(name, folder))
+    .filter(isAmong([...given, ...targets]))
+  const added = [...given, ...targets, ...links].map(path => {
+    const name = isWithin(path, folder)
+      ? `nginx/${relative(folder, path)}`
+      : relative(dirname(folder), path)
+    return `${EXCLUDED_FOLDER}/${name}`
+  })
+  const all = [...new Set([...[...stored.keys()].filter(isExclusion), ...added])]
+  return all.filter(name => !all.some(other => other !== name && covers(other, name)))
+}
+
+function checkedPath(text: string, folder: string, stored: Files, { force }: ExcludeOptions) {
+  const path = resolve(folder, text)
+  const roots = [folder, hostPathOf('etc/letsencrypt', folder)]
+  if (!roots.some(root => isWithin(path, root) && path !== root))
+    throw usageError(`--exclude ${text}: name a file or directory in ${roots.join(' or ')}`)
+  if (isThere(path)) return path
+  if (/[*?[]/.test(text))
+    throw usageError(`--exclude ${text}: patterns are not expanded; name a file or a directory`)
+  // A mistyped name would let the intended file go to all gateways.
+  if (!force && ![...stored.keys()].some(name => isWithin(hostPathOf(name, folder), path)))
+    throw failure(
+      `--exclude ${text}: there is no ${path}. If only other hosts have it, add --force`,
+    )
+  return path
+}
+
+function isAmong(excluded: readonly string[]): (path: string) => boolean {
+  return path => excluded.some(each => isWithin(path, each) || isWithin(realPath(path), each))
+}
+
+function realPath(path: string): string {
+  return parsedOrNull(() => realpathSync(path)) ?? path
 }

@@ -4,9 +4,8 @@
  * push (`canary`) runs on one gateway first.
  *
  * On each gateway, the companion process applies the files and reports to the agent. A member shows that report in the
- * field `structure` (config sync's original name) of its `/status`. A gateway is `silent` if its agent does not
- * respond. Edges are gateways that are not Raft members. Edges that report the same state are grouped into one
- * `EdgesState`, with their names in `nodes`.
+ * field `structure` of its `/status`. A gateway is `silent` if its agent does not respond. Edges that report the same
+ * state are grouped into one `EdgesState`, with their names in `nodes`.
  */
 
 import { CommandError, EXIT, failure, unsettled } from '../../../cli/command-error.ts'
@@ -21,7 +20,7 @@ import { POLICIES } from '../../model/gateways/policies.ts'
 import { type Finding, finding, type Obstacle } from '../../model/gateways/progress.ts'
 import { type Verdict, verdictOn } from '../../model/gateways/verdict.ts'
 import type { EdgesState, FleetStatus, TrialPush } from '../api-types.ts'
-import type { GatewayReport } from '../revisions/gateway-report.ts'
+import type { GatewayReport } from '../revisions/gateways.ts'
 import {
   callRevisionRoute,
   fetchFleetStatus,
@@ -61,11 +60,7 @@ export async function status(context: Context): Promise<void> {
     fetchFleetStatus(context, true).catch(() => null),
   ])
   const edges = fleet?.edges ?? []
-  printStatus(
-    context,
-    { members: nodes, edges },
-    { canary: fleet?.canary, lines: waiting ? [waiting] : [] },
-  )
+  printStatus(context, { members: nodes, edges }, waiting ? [waiting] : [], fleet?.canary)
 
   // This throws if config sync is off on every node.
   requirePrefix(nodes)
@@ -81,10 +76,8 @@ export async function status(context: Context): Promise<void> {
 function printStatus(
   context: Context,
   { members, edges }: GatewayStatuses,
-  {
-    canary,
-    lines = [],
-  }: { readonly canary?: TrialPush | null | undefined; readonly lines?: string[] },
+  lines: readonly string[],
+  canary?: TrialPush | null,
 ): void {
   const nodes = members.map(({ id, status }) => ({ id, structure: status?.structure ?? null }))
   const rows = members.map(({ id, status, absence = '' }) => {
@@ -92,8 +85,7 @@ function printStatus(
     const configSync = status.structure
     if (!configSync) return [id, 'off', '', '']
     const since = configSync.since === 0 ? '-' : new Date(configSync.since).toISOString()
-    const message = messageOf(configSync)
-    return [id, configSyncText(configSync), since, message]
+    return [id, configSyncText(configSync), since, messageOf(configSync)]
   })
 
   const edgeRows = edges
@@ -109,11 +101,8 @@ function printStatus(
 
   const table = formatTable([['node', 'config-sync', 'since', ''], ...rows, ...edgeRows])
   const json = { nodes, ...(edges.length > 0 && { edges }), ...(canary && { canary }) }
-  printResult(context, json, [
-    ...table.split('\n'),
-    ...(canary ? [trialText(canary)] : []),
-    ...lines,
-  ])
+  const trial = canary ? [trialText(canary)] : []
+  printResult(context, json, [...table.split('\n'), ...trial, ...lines])
 }
 
 function messageOf(report: Pick<GatewayReport, 'error' | 'warning'>): string {
@@ -239,7 +228,7 @@ export async function reportResults(
   const { result, total, behind, failures } = configVerdict({ members, edges }, wait)
   // These lines say "active on 7 of 9", and why the other gateways are behind.
   const lines = edges.length > 0 ? activeLines(total, behind) : []
-  printStatus(context, { members, edges }, { lines })
+  printStatus(context, { members, edges }, lines)
   if (result === 'active') return
 
   const namesWith = (...obstacles: readonly Obstacle[]): string => {

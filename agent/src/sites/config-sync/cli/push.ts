@@ -9,7 +9,7 @@
  *
  * A revision is a numbered state of the stored files. `history` is a random id that identifies one cluster's sequence
  * of revisions; a directory keeps a separate base for each id. The companion is the process that installs the stored
- * files on each gateway. `structure` is config sync's original name.
+ * files on each gateway.
  */
 
 import { resolve } from 'node:path'
@@ -23,6 +23,7 @@ import { whyConfigSyncWaits } from '../../../host/config-sync.ts'
 import { harmlessLine } from '../../../lib/pure/harmless.ts'
 import type { FileDiff, FleetStatus, PushResult, Revision } from '../api-types.ts'
 import { partReader, readPrefix } from '../companion/agent.ts'
+import { LIMITS } from '../companion/release-files.ts'
 import { TAKEN_NAME_MESSAGE } from '../companion/taken-names.ts'
 import {
   diffFiles,
@@ -34,17 +35,26 @@ import {
   manifestOf,
   withEdits,
 } from '../revisions/files.ts'
-import type { PushRequest } from '../revisions/requests.ts'
-import type { MemberStatus } from './cluster.ts'
-import { callRevisionRoute, fetchStoredFiles, type StoredFiles, sendRollback } from './cluster.ts'
+import { PART_BYTES, partsOf, STUB_BYTES_MAX, stubOf } from '../revisions/parts.ts'
+import type { PartsRequest, PushRequest } from '../revisions/requests.ts'
+import {
+  callRevisionRoute,
+  fetchStoredFiles,
+  type MemberStatus,
+  type StoredFiles,
+  sendRollback,
+} from './cluster.ts'
 import { type Base, readBase, readFiles, requireValidLayout, writeBase } from './directory.ts'
-import { type ExcludeOptions, excludedPaths, readSharedFiles } from './exclude.ts'
 import { checkGatewayFiles } from './gateway-files.ts'
-import { sendEdits } from './large-files.ts'
-import { isNginxFolder, type NginxFolder } from './nginx-folder.ts'
+import {
+  type ExcludeOptions,
+  excludedPaths,
+  isNginxFolder,
+  type NginxFolder,
+  readSharedFiles,
+} from './nginx-folder.ts'
 import { awaitResults, followTrial, reportResults } from './progress.ts'
-import { type ChangeOptions, replacedLines } from './revisions.ts'
-import { warnIfStagesAreDefault } from './unstaged.ts'
+import { type ChangeOptions, replacedLines, warnIfStagesAreDefault } from './revisions.ts'
 
 /** The default time for which a trial push must stay healthy before all gateways get it. */
 export const HEALTHY_FOR_MS = 30_000
@@ -103,11 +113,8 @@ export async function push(
   )
   if (context.preview) {
     const lines = changes.map(({ key, kind }) => `${kind} ${key}`)
-    printResult(
-      context,
-      { changes, summary, preview: true },
-      lines.length > 0 ? lines : 'no changes',
-    )
+    const text = lines.length > 0 ? lines : 'no changes'
+    printResult(context, { changes, summary, preview: true }, text)
     if (!context.json) context.stderr.write(`${PREVIEW_NOTICE}\n`)
     return
   }
@@ -117,12 +124,8 @@ export async function push(
     : result.revision
   // Without a new revision, the gateways must reach the current index of the stored files.
   const { index } = revision ?? (await readPrefix(context.client, prefix))
-  const wait = {
-    index,
-    timeoutMs: options.within,
-    needsNewReports: changes.length === 0,
-    begunAt: performance.now(),
-  }
+  const needsNewReports = changes.length === 0
+  const wait = { index, timeoutMs: options.within, needsNewReports, begunAt: performance.now() }
 
   // A push of /etc/nginx itself (`plan.source`) saves no base file. It is also never undone after a
   // name conflict, because the companion would then revert the operator's edits in that folder.
@@ -215,15 +218,13 @@ async function fetchRunningBase(
   stored: StoredFiles,
   { canary }: PushOptions,
 ): Promise<Base> {
-  const { me, structure } = await client.get<MemberStatus['status'] & { me: { id: string } }>(
-    '/status',
-  )
-  if (canary === true || canary === me.id)
+  const own = await client.get<MemberStatus['status'] & { me: { id: string } }>('/status')
+  if (canary === true || canary === own.me.id)
     throw usageError(
       '--canary must name another gateway: a withdrawn trial would undo your edits on this one',
     )
 
-  const index = structure?.index ?? 0
+  const index = own.structure?.index ?? 0
   const known = stored.rows.filter(({ modifyIndex }) => modifyIndex <= index)
   const files = known.map(({ key, value }) => [key.slice(stored.prefix.length), value] as const)
   // A manifest maps each file's name to the hash of its content.
@@ -339,8 +340,8 @@ async function awaitNameCheck(
 
 /**
  * Undoes the revision if a member reports that the revision uses a server name of one of that member's own `server`
- * blocks. Returns the members' errors, or null if there are none. Reports from edges (gateways that are not Raft
- * members) are ignored, because a compromised edge could otherwise undo a push for all gateways.
+ * blocks. Returns the members' errors, or null if there are none. Reports from edges are ignored, because a compromised
+ * edge could otherwise undo a push for all gateways.
  */
 async function undoIfNameIsTaken(
   context: Context,
@@ -369,4 +370,75 @@ async function undoIfNameIsTaken(
     },
   )
   return `${objections.join('')}The push was undone`
+}
+
+// Sends and fetches the files that are stored in parts: see ../revisions/parts.ts.
+
+/** Of the contents in one request, before base64. The rest of a request's 1 MiB is for the names and stubs of 2,000 files. */
+const REQUEST_BYTES = PART_BYTES
+const PARTS_PER_REQUEST = 100
+/** In base64, this fills the highest `limits.body_bytes_max`. */
+const WHOLE_BYTES_MAX = 6 * 1024 * 1024
+
+/** Sends the edits as they are if the cluster takes that, and otherwise with stubs for the largest files. */
+export async function sendEdits<Result>(
+  context: Context,
+  { stored, edits }: { readonly stored: StoredFiles; readonly edits: Edits },
+  send: (edits: Edits) => Promise<Result>,
+): Promise<Result> {
+  const bytes = sizeOf(edits.values())
+  try {
+    if (bytes <= Math.min(WHOLE_BYTES_MAX, Math.max(0, roomInKeys(stored, edits))))
+      return await send(edits)
+  } catch (error) {
+    if (!(error instanceof CommandError) || error.status !== 413) throw error
+  }
+  return send(await uploadLargeFiles(context, stored, edits))
+}
+
+/** Stores the largest files in parts until the others fit into one request. Returns the edits with their stubs. */
+async function uploadLargeFiles(
+  context: Context,
+  stored: StoredFiles,
+  edits: Edits,
+): Promise<Edits> {
+  const room = Math.min(REQUEST_BYTES, roomInKeys(stored, edits))
+  const largestFirst = [...withEdits(new Map(), edits)].sort(([, a], [, b]) => b.length - a.length)
+  const large = new Map<string, Buffer>()
+  let bytes = sizeOf(edits.values())
+  for (const [name, content] of largestFirst) {
+    if (bytes <= room || content.length <= STUB_BYTES_MAX) break
+    large.set(name, content)
+    bytes -= content.length
+  }
+  if (!context.preview)
+    for (const parts of batchesOf(large)) await callRevisionRoute(context, 'parts', { parts })
+  const stubs = [...large].map(([name, content]) => [name, stubOf(content)] as const)
+  return new Map([...edits, ...stubs])
+}
+
+function* batchesOf(files: Files): Generator<PartsRequest['parts']> {
+  const batch: PartsRequest['parts'] = []
+  let bytes = 0
+  for (const [sha256, content] of new Map([...files.values()].map(each => [hashOf(each), each]))) {
+    for (const [number, part] of partsOf(content).entries()) {
+      const isFull = bytes + part.length > REQUEST_BYTES || batch.length === PARTS_PER_REQUEST
+      if (isFull && batch.length > 0) {
+        yield batch.splice(0)
+        bytes = 0
+      }
+      batch.push({ sha256, number, content: part.toString('base64') })
+      bytes += part.length
+    }
+  }
+  yield batch
+}
+
+function roomInKeys({ rows, prefix }: StoredFiles, edits: Edits): number {
+  const kept = rows.filter(({ key }) => !edits.has(key.slice(prefix.length)))
+  return LIMITS.keyBytes - sizeOf(kept.map(({ value }) => value))
+}
+
+function sizeOf(contents: Iterable<Buffer | null>): number {
+  return [...contents].reduce((sum, content) => sum + (content?.length ?? 0), 0)
 }

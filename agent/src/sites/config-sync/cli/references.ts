@@ -120,12 +120,8 @@ export class ReferenceFinder {
     return unescaped(templates)
       .split(';')
       .filter(template => template.includes('?'))
-      .map(template =>
-        resolve(
-          prefix,
-          template.replace(/\$\{?prefix\}?/g, () => `${prefix}/`),
-        ),
-      )
+      .map(template => template.replace(/\$\{?prefix\}?/g, () => `${prefix}/`))
+      .map(template => resolve(prefix, template))
   }
 
   /** All modules in nginx's folder, because Lua code may compute the name that it requires. */

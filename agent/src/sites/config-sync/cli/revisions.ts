@@ -12,7 +12,10 @@ import { did, reportChange } from '../../../cli/changes.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, joinLines, printResult } from '../../../cli/context.ts'
 import { claimedAuthor } from '../../../cli/notes.ts'
+import { timeText } from '../../../lib/os/clock.ts'
 import { firstLines } from '../../../lib/pure/format.ts'
+import { groupBy } from '../../../lib/pure/group-by.ts'
+import { ROLLOUTS_PATH, type RolloutList } from '../../model/stages/api-types.ts'
 import type {
   FileDiff,
   FleetStatus,
@@ -23,15 +26,12 @@ import type {
   RevisionList,
 } from '../api-types.ts'
 import { partReader } from '../companion/agent.ts'
-import { excludedAmong } from '../revisions/exclusions.ts'
 import { diffFiles, formatDiff } from '../revisions/files.ts'
-import { mayChangeOwnFiles } from '../revisions/own-files.ts'
+import { excludedAmong, mayChangeOwnFiles } from '../revisions/own-files.ts'
 import { callRevisionRoute, fetchStoredFiles, sendRollback } from './cluster.ts'
 import { readFiles } from './directory.ts'
-import { readSharedFiles } from './exclude.ts'
-import { isNginxFolder } from './nginx-folder.ts'
+import { isNginxFolder, readSharedFiles } from './nginx-folder.ts'
 import { awaitResults, reportResults, trialText } from './progress.ts'
-import { warnIfStagesAreDefault } from './unstaged.ts'
 
 /** Options of both `push` and `rollback`. */
 export interface ChangeOptions {
@@ -46,10 +46,8 @@ const FILES_SHOWN = 10
 export async function log(context: Context, { limit }: { readonly limit?: number }): Promise<void> {
   // `callRevisionRoute` calls `/v1/structure/<path>`, and fails if the agent keeps no revisions.
   const { gateways, canary } = await callRevisionRoute<FleetStatus>(context, 'status')
-  const revisions = (await callRevisionRoute<RevisionList>(context, 'log')).revisions.slice(
-    0,
-    limit,
-  )
+  const { revisions: all } = await callRevisionRoute<RevisionList>(context, 'log')
+  const revisions = all.slice(0, limit)
   const entries = revisions.map(revision => revisionText(revision, gateways))
   if (canary !== null && canary.state !== 'promoted') entries.unshift(trialText(canary))
   printResult(context, { revisions }, entries.join('\n\n') || 'no revisions')
@@ -69,7 +67,7 @@ function revisionText(revision: Revision, gateways: readonly GatewayState[]): st
     gateway => gateway.revision === number && gateway.state !== 'stopped',
   )
   const lines = [
-    `revision ${number}  ${new Date(time).toISOString().slice(0, 19)}Z  index ${index}  ${action}`,
+    `revision ${number}  ${timeText(time)}  index ${index}  ${action}`,
     ...message.split('\n'),
     forced.length > 0 && `--force overwrote changes of others in ${forced.join(', ')}`,
     ...replacedLines(revision.replaced),
@@ -86,10 +84,9 @@ function revisionText(revision: Revision, gateways: readonly GatewayState[]): st
  * that change, such as "revision 4, push by ann".
  */
 export function replacedLines(replaced: readonly ReplacedChange[]): string[] {
-  return [...new Set(replaced.map(({ origin }) => origin))].map(origin => {
-    const names = replaced.filter(change => change.origin === origin).map(({ name }) => name)
-    return `replaces ${names.join(', ')} (${origin})`
-  })
+  return [...groupBy(replaced, ({ origin }) => origin)].map(
+    ([origin, changes]) => `replaces ${changes.map(({ name }) => name).join(', ')} (${origin})`,
+  )
 }
 
 /**
@@ -183,4 +180,26 @@ async function previewRollback(context: Context, requested: number | undefined):
     ...firstLines(files.map(({ kind, name }) => `    ${kind} ${name}`)),
   ]
   reportChange(context, { summary, json: { to, files } })
+}
+
+// `rollout default staged` covers sites, pools and rules, but not nginx files. A trial push cannot
+// be the default: it needs a second gateway, and a probe that only the operator knows. So the
+// commands that change nginx files say that they do not follow that default.
+
+const WARNINGS = {
+  push: 'this push is not staged, although stages are the default: all gateways get it at once. To try a push on one gateway first, add --canary NODE --probe URL',
+  rollback:
+    'a rollback is not staged, although stages are the default: all gateways get it at once',
+} as const
+
+/** Warns if stages are the cluster's default, unless the command has `--no-staged`. */
+export async function warnIfStagesAreDefault(
+  { client, stderr }: Context,
+  command: Command,
+  change: keyof typeof WARNINGS,
+): Promise<void> {
+  if (command.optsWithGlobals<{ staged?: boolean }>().staged === false) return
+  // A token for keys alone may not read the rollouts.
+  const rollouts = await client.get<RolloutList>(ROLLOUTS_PATH).catch(() => null)
+  if (rollouts?.default?.staged) stderr.write(`warning: ${WARNINGS[change]}\n`)
 }

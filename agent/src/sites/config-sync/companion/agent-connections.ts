@@ -50,7 +50,7 @@ export function createTrustedConnections(
     // Root, the agent's user and this process's own user are trusted. The owner `untold` also
     // passes: it means that the system does not reveal owners.
     if (['untold', 0, expected, process.geteuid?.()].includes(owner ?? -1)) return
-    const withoutId = owner === 'machine' ? 'a deployed module' : 'an unknown user'
+    const withoutId = owner === 'machine' ? 'a deployed state machine' : 'an unknown user'
     const who = typeof owner !== 'number' ? withoutId : `the user with the id ${owner}`
     throw new Error(
       `the process on the agent's port is not trusted: it belongs to ${who}, not to the owner of raft_dir. Check which program listens on that port`,

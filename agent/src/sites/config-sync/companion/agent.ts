@@ -15,6 +15,7 @@ import type { HostDifference, HostNeed, ReportReply, Revision, RevisionList } fr
 import { type PartReader, parseStub, wholeContent } from '../revisions/parts.ts'
 import type { ConfigKeys } from './config-sync.ts'
 import { answerFileQuestion } from './host-files.ts'
+import type { ConfigKey } from './release-files.ts'
 import type { SyncAgent } from './sync-loop.ts'
 
 /** One key in the response of `GET /v1/kv/<prefix>?recurse`. */
@@ -83,14 +84,11 @@ export class LocalAgent implements SyncAgent {
 
     const waits = after !== null && waitMs > 0
     const ms = Math.ceil(waitMs)
-    const { endpoint, signal } = this.#options
-    const client = new Client({ endpoints: [endpoint], timeoutMs: waitMs * 1.1 + EXTRA_WAIT_MS })
+    // If this gateway was chosen to run a push before the others (a trial push), the keys include that push.
     const path = `/v1/structure/release${waits ? `?after=${after}&wait_ms=${ms}` : ''}`
-    const answer = await client.send({ method: 'GET', path, repeatable: true, signal })
-    // The route above returns the configuration keys. If this gateway was chosen to run a push before the others (a
-    // trial push), the result includes that push.
-    if (answer.status !== 200) throw answerError(answer)
-    const keys = rowsOf(answer)
+    const keys = rowsOf(
+      await get(this.#client(waitMs * 1.1 + EXTRA_WAIT_MS), path, this.#options.signal),
+    )
     // The report is repeated as a check of the token. If the token has lost a right meanwhile,
     // `keys` may be incomplete; the agent then refuses the report, and this call fails.
     if (this.#latestReport !== null) await this.sendReport(this.#latestReport)
@@ -98,8 +96,8 @@ export class LocalAgent implements SyncAgent {
   }
 
   async #withWholeFiles(rows: readonly KvRow[]): Promise<KvRow[]> {
-    const { endpoint, signal } = this.#options
-    const client = new Client({ endpoints: [endpoint], timeoutMs: EXTRA_WAIT_MS })
+    const { signal } = this.#options
+    const client = this.#client(EXTRA_WAIT_MS)
     const files = new Map<string, Buffer>()
     const whole: KvRow[] = []
     for (const row of rows) {
@@ -115,12 +113,12 @@ export class LocalAgent implements SyncAgent {
 
   /** Returns the revisions, newest first. */
   async fetchRevisions(): Promise<readonly Revision[]> {
-    const { endpoint, signal } = this.#options
-    const client = new Client({ endpoints: [endpoint], timeoutMs: EXTRA_WAIT_MS })
-    const path = '/v1/structure/log'
-    const answer = await client.send({ method: 'GET', path, repeatable: true, signal })
-    if (answer.status !== 200) throw answerError(answer)
+    const answer = await get(this.#client(EXTRA_WAIT_MS), '/v1/structure/log', this.#options.signal)
     return parseBody<RevisionList>(answer).revisions
+  }
+
+  #client(timeoutMs: number): Client {
+    return new Client({ endpoints: [this.#options.endpoint], timeoutMs })
   }
 
   /** Sends one report at a time, always the latest one, so that an older one cannot arrive last. */
@@ -130,10 +128,9 @@ export class LocalAgent implements SyncAgent {
   }
 
   async #send(report: ConfigSyncReport & { readonly answer?: object }): Promise<void> {
-    const { endpoint, signal } = this.#options
-    const client = new Client({ endpoints: [endpoint], timeoutMs: REPORT_MS })
+    const { signal } = this.#options
     const request = jsonRequest('PUT', '/v1/cluster/structure', report)
-    const answer = await client.send({ ...request, repeatable: true, signal })
+    const answer = await this.#client(REPORT_MS).send({ ...request, repeatable: true, signal })
     if (answer.status !== 200) {
       this.#prefix = null
       const error = answerError(answer)
@@ -153,35 +150,24 @@ export class LocalAgent implements SyncAgent {
   }
 }
 
-export interface KvRow {
-  readonly key: string
-  readonly value: Buffer
+export interface KvRow extends ConfigKey {
   readonly modifyIndex: number
 }
 
-/**
- * Reads all keys below a prefix, and the index with which a blocking query can wait for their next
- * change.
- * @param block query parameters of a blocking query
- * @throws CommandError
- */
-export async function readPrefix(
-  client: Client,
-  prefix: string,
-  { block = '', signal }: { readonly block?: string; readonly signal?: AbortSignal } = {},
-): Promise<{ readonly index: number; readonly rows: readonly KvRow[] }> {
-  const path = `/v1/kv/${encodeURIComponent(prefix)}?recurse${block}`
-  const request = { method: 'GET', path, repeatable: true } as const
-  return rowsOf(await client.send({ ...request, ...(signal && { signal }) }))
+/** Reads all keys below a prefix, with their index. @throws CommandError */
+export async function readPrefix(client: Client, prefix: string): Promise<KeysAtIndex> {
+  const path = `/v1/kv/${encodeURIComponent(prefix)}?recurse`
+  return rowsOf(await client.send({ method: 'GET', path, repeatable: true }))
+}
+
+function get(client: Client, path: string, signal: AbortSignal | undefined): Promise<Answer> {
+  return client.expect({ method: 'GET', path, repeatable: true, ...(signal && { signal }) })
 }
 
 export function partReader(client: Client, signal?: AbortSignal): PartReader {
   return async (sha256, number) => {
     const path = `/v1/structure/parts?sha256=${sha256}&number=${number}`
-    const request = { method: 'GET', path, repeatable: true } as const
-    const answer = await client.send({ ...request, ...(signal && { signal }) })
-    if (answer.status !== 200) throw answerError(answer)
-    const { content } = parseBody<{ content: string | null }>(answer)
+    const { content } = parseBody<{ content: string | null }>(await get(client, path, signal))
     return content === null ? null : Buffer.from(content, 'base64')
   }
 }
@@ -198,23 +184,23 @@ export async function fetchWhole(
   throw failure(`the store lacks parts of ${name}; delete that key, and push the file again`)
 }
 
-function rowsOf(answer: Answer): { readonly index: number; readonly rows: readonly KvRow[] } {
+export interface KeysAtIndex {
+  readonly index: number
+  readonly rows: readonly KvRow[]
+}
+
+function rowsOf(answer: Answer): KeysAtIndex {
   if (answer.status !== 200 && answer.status !== 404) throw answerError(answer)
   const rows = answer.status === 404 ? [] : parseBody<RowJson[]>(answer)
+  const index = Number(answer.headers['x-consul-index'])
+  if (!Number.isSafeInteger(index))
+    throw new Error('the response has no header X-Consul-Index; is the endpoint an agent?')
   return {
-    index: consulIndexOf(answer),
+    index,
     rows: rows.map(({ Key, Value, ModifyIndex }) => ({
       key: Key,
       value: Buffer.from(Value ?? '', 'base64'),
       modifyIndex: ModifyIndex,
     })),
   }
-}
-
-function consulIndexOf({ headers }: Answer): number {
-  const index = Number(headers['x-consul-index'])
-  if (!Number.isSafeInteger(index)) {
-    throw new Error('the response has no header X-Consul-Index; is the endpoint an agent?')
-  }
-  return index
 }

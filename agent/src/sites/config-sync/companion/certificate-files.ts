@@ -8,11 +8,10 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { answerError, type Client, jsonRequest, parseBody } from '../../../cli/client.ts'
+import { type Client, jsonRequest, parseBody } from '../../../cli/client.ts'
 import { keyFromAgentsFile } from '../../../platform/agent-user.ts'
 import type { ConfigSyncReport } from '../../../types/gateways/config-sync-status.ts'
 import { FILES_PATH, type FilesReply } from '../../certificates/commands.ts'
-
 import type { ConfigKeys } from './config-sync.ts'
 import { LIMITS, type ReleaseFiles } from './release-files.ts'
 import type { SyncAgent } from './sync-loop.ts'
@@ -96,8 +95,7 @@ export class AgentWithCertificateFiles implements SyncAgent {
     // `known` lets the agent omit the certificates if they still have this digest.
     const body = { known: this.#digest, served: this.#fingerprintsInUse() }
     const request = jsonRequest('POST', FILES_PATH, body)
-    const answer = await client.send({ ...request, repeatable: true, signal })
-    if (answer.status !== 200) throw answerError(answer)
+    const answer = await client.expect({ ...request, repeatable: true, signal })
     const { digest, keyFile, keyId, certificates } = parseBody<FilesReply>(answer)
 
     // Null means that the certificates have not changed.

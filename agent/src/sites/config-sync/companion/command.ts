@@ -15,13 +15,12 @@ import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, secondsOption } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
-import { agentEnvironment } from '../../../cli/local-agent.ts'
+import { agentEnvironment, localAddress } from '../../../cli/local-agent.ts'
 import { untilKeysAreReserved } from '../../../host/config-sync.ts'
 import { lockFile } from '../../../lib/os/file-lock.ts'
 import { lookUpHost } from '../../../lib/os/host-lookup.ts'
 import { withPriority } from '../../../lib/os/journal.ts'
 import { plannedCrash } from '../../../lib/os/planned-crash.ts'
-import { addressText, parseHostPort } from '../../../lib/os/sockets.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { PLAIN_PATH } from '../../../nginx/linked-directories.ts'
 import { agentUidOf } from '../../../platform/agent-user.ts'
@@ -181,22 +180,14 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
         now: () => performance.now(),
       }),
     }
+    // The agent's reply to the first report confirms that config sync is on, and names the prefix of the keys.
     await Promise.all([
-      syncWhenAccepted(loop, agent),
+      agent.prefixKnown.then(() => runSyncLoop(loop)),
       runReportLoop({ ...loop, changed: changes.next }),
     ])
   } finally {
     lock.release()
   }
-}
-
-/**
- * Starts the sync loop once the agent has accepted a report. The agent's reply confirms that config
- * sync is on, and names the prefix of the keys.
- */
-async function syncWhenAccepted(loop: SyncLoopOptions, agent: LocalAgent): Promise<void> {
-  await agent.prefixKnown
-  if (!loop.signal.aborted) await runSyncLoop(loop)
 }
 
 /** Checks the path options, and returns the store of releases and the control of nginx. */
@@ -249,31 +240,15 @@ function localEndpoint({ client }: Context, config: Config | null) {
     }
     return endpoint
   }
-  const { host, port } = parseHostPort(config.server.listen) ?? { host: '', port: 0 }
-  const reachable = reachableHost(host)
-  const address = addressText({ host: reachable, port })
-  return parseEndpoint(address, client.token)
+  return parseEndpoint(localAddress(config.server.listen), client.token)
 }
 
-/** Returns the address at which a listener is reached: loopback if it listens on a wildcard. */
-function reachableHost(listenHost: string): string {
-  if (listenHost === '' || listenHost === '0.0.0.0') return '127.0.0.1'
-  return listenHost === '::' ? '::1' : listenHost
-}
-
-/** Returns a repeatable signal: the promise of `next()` resolves at the next `notify()`. */
+/** Returns a repeatable signal: the latest promise of `next()` resolves at the next `notify()`. */
 function changeNotifier(): { notify(): void; next(): Promise<void> } {
   let resolveNext = (): void => {}
-  let next = new Promise<void>(resolve => {
-    resolveNext = resolve
-  })
-  return {
-    notify: () => {
-      resolveNext()
-      next = new Promise(resolve => {
-        resolveNext = resolve
-      })
-    },
-    next: () => next,
-  }
+  const next = () =>
+    new Promise<void>(resolve => {
+      resolveNext = resolve
+    })
+  return { notify: () => resolveNext(), next }
 }

@@ -22,6 +22,7 @@
  * and a crash at any point (`CRASH_POINTS`) leaves one of two tested releases.
  */
 
+import { firstLines } from '../../../lib/pure/format.ts'
 import type { ReloadResult } from '../../../nginx/nginx-control.ts'
 import {
   type ConfigSyncReport,
@@ -110,8 +111,6 @@ interface Activation {
   readonly history?: ReleaseHistory
 }
 
-const ERRORS_SHOWN = 10
-
 export class ConfigSync {
   readonly #options: ConfigSyncOptions
   /** The release that nginx runs, or will run when it is started. */
@@ -169,8 +168,7 @@ export class ConfigSync {
     const confirmed = store.confirmed()
     const current = store.active() ?? (confirmed === null ? null : store.find(confirmed.release))
     if (current === null) {
-      const { digest, files } = emptyLayout()
-      store.activate(store.write(files, { index: 0, digest }))
+      store.activate(store.write(new Map(), { index: 0, digest: digestOf(new Map()) }))
       return
     }
 
@@ -186,22 +184,19 @@ export class ConfigSync {
     }
     // The companion crashed after it had switched the link, so the release has passed its test. It
     // is unknown whether nginx was reloaded before the crash, so nginx is reloaded now.
-    await this.#activate(current, {
-      index,
-      previous: confirmed === null ? null : store.find(confirmed.release),
-      warning: null,
-    })
+    const previous = confirmed && store.find(confirmed.release)
+    await this.#activate(current, { index, previous, warning: null })
   }
 
   /** Reports that newer keys exist but are not applied yet. */
   reportPending(index: number, why: string): void {
     const error = `index ${index} is not applied yet: ${why}`
-    this.#setReport({ state: 'pending', tried: this.#report.tried, error })
+    this.#setReport('pending', this.#report.tried, error)
   }
 
   /** Reports that something other than the keys prevents the sync. */
   reportBlocked(error: string): void {
-    this.#setReport({ state: 'blocked', tried: this.#report.tried, error })
+    this.#setReport('blocked', this.#report.tried, error)
   }
 
   /** Updates the report if nginx was started or stopped. */
@@ -221,13 +216,13 @@ export class ConfigSync {
     const confirmed = this.#confirmed
     if (confirmed !== null && index < confirmed.index) {
       const error = `the store is at index ${index}, but nginx runs index ${confirmed.index}: the store was replaced or restored from a backup. To apply the older state, start the companion once with --accept-older`
-      this.#setReport({ state: 'blocked', tried: index, error })
+      this.#setReport('blocked', index, error)
       return
     }
 
     const layout = layOutRelease(rows, prefix())
     if (layout.kind === 'faults') {
-      this.#reportRejected(index, firstErrors(layout.faults))
+      this.#setReport('rejected', index, firstErrors(layout.faults))
       return
     }
 
@@ -251,14 +246,11 @@ export class ConfigSync {
     const release = store.write(files, { index, digest })
     onCrashPoint('written')
     const check = await nginx.check(release.directory, history)
-    if (check.kind !== 'passed') {
-      await this.#onCheckFailed(index, { check, release, current })
-      return
-    }
+    if (check.kind !== 'passed') return this.#onCheckFailed(index, { check, release, current })
 
     const taken = await this.#newlyTakenNames(check, release, current)
     if (taken.length > 0) {
-      this.#reportRejected(index, firstErrors(taken))
+      this.#setReport('rejected', index, firstErrors(taken))
       return
     }
 
@@ -312,17 +304,14 @@ export class ConfigSync {
     // `unincluded` means that nginx.conf does not include the release at all.
     if (check.kind === 'unincluded') {
       const error = `nginx's configuration does not include ${linkName}/http.conf. Add "include ${linkName}/http.conf;" to the http block, with exactly this relative path`
-      this.#setReport({ state: 'blocked', tried: index, error })
+      this.#setReport('blocked', index, error)
       return
     }
     const error = check.kind === 'refused' ? this.#withKeyNames(check.message, release) : ''
-    const currentCheck = current === null ? null : await nginx.check(current.directory)
-    if (currentCheck?.kind !== 'refused') {
-      this.#reportRejected(index, error)
-      return
-    }
     const blocked = `nginx refuses its configuration even without this change: ${error}`
-    this.#setReport({ state: 'blocked', tried: index, error: blocked })
+    const currentCheck = current && (await nginx.check(current.directory))
+    if (currentCheck?.kind === 'refused') this.#setReport('blocked', index, blocked)
+    else this.#setReport('rejected', index, error)
   }
 
   /**
@@ -351,7 +340,7 @@ export class ConfigSync {
       // If the reload has only timed out, nginx may still load the new release later. Another
       // reload makes sure that nginx runs the previous release.
       nginx.signalReload()
-      this.#reportRejected(index, this.#withKeyNames(reload.message, release))
+      this.#setReport('rejected', index, this.#withKeyNames(reload.message, release))
       return
     }
     this.#confirm({ release: release.name, index })
@@ -373,11 +362,7 @@ export class ConfigSync {
     const state = this.#options.nginx.masterPid() === null ? 'stopped' : 'ok'
     const error =
       state === 'ok' ? null : 'nginx is not running; it will use this index when it starts'
-    this.#setReport({ state, tried: index, error, warning })
-  }
-
-  #reportRejected(index: number, error: string): void {
-    this.#setReport({ state: 'rejected', tried: index, error })
+    this.#setReport(state, index, error, warning)
   }
 
   /**
@@ -385,24 +370,18 @@ export class ConfigSync {
    * the previous warning is kept.
    */
   #setReport(
-    changed: Pick<ConfigSyncReport, 'state' | 'tried' | 'error'> & {
-      readonly warning?: string | null
-    },
+    state: ConfigSyncReport['state'],
+    tried: number | null,
+    error: string | null,
+    warning: string | null = this.#report.warning,
   ): void {
     const { now, onChange } = this.#options
-    const last = this.#report
     const shorten = (text: string | null) => text?.slice(0, MESSAGE_CHARS_MAX) ?? null
-    const next = {
-      state: changed.state,
-      index: this.#confirmed?.index ?? null,
-      tried: changed.tried,
-      error: shorten(changed.error),
-      warning: shorten(changed.warning === undefined ? last.warning : changed.warning),
-    }
-
-    const { since, ...before } = last
+    const index = this.#confirmed?.index ?? null
+    const next = { state, index, tried, error: shorten(error), warning: shorten(warning) }
+    const { since, ...before } = this.#report
     if (JSON.stringify(before) === JSON.stringify(next)) return
-    const isSameState = last.state === next.state && last.tried === next.tried
+    const isSameState = before.state === state && before.tried === tried
     this.#report = { ...next, since: isSameState ? since : now() }
     onChange()
   }
@@ -415,13 +394,5 @@ export class ConfigSync {
 }
 
 function firstErrors(errors: readonly string[]): string {
-  const more = errors.length - ERRORS_SHOWN
-  const shown = errors.slice(0, ERRORS_SHOWN)
-  return [...shown, ...(more > 0 ? [`and ${more} more`] : [])].join('\n')
-}
-
-function emptyLayout() {
-  const layout = layOutRelease([], '')
-  if (layout.kind === 'faults') throw new Error('a release without keys must be valid')
-  return layout
+  return firstLines(errors).join('\n')
 }

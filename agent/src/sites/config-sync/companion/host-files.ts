@@ -22,7 +22,6 @@ import {
   readdirSync,
   readFileSync,
   realpathSync,
-  renameSync,
   rmSync,
   statSync,
   symlinkSync,
@@ -32,8 +31,8 @@ import { fileStep, filesBelow, takeFileStep } from '../../../host/file-steps.ts'
 import { workerGroupOf } from '../../../host/nginx.ts'
 import { must } from '../../../host/programs.ts'
 import { actStep, performAll, type Step } from '../../../host/steps.ts'
+import { replaceDurablySync } from '../../../lib/os/files.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
-import { writeDurable } from '../../../nginx/linked-directories.ts'
 import { type LinkPaths, mirrorIn } from '../../../nginx/mirrored-test.ts'
 import { prefixOf } from '../../../nginx/nginx-binary.ts'
 import { isWithin } from '../../../platform/settings/installation-paths.ts'
@@ -48,8 +47,14 @@ import {
   type ReleaseHistory,
   RevisionLog,
 } from './own-versions.ts'
-import { entryAt, type FileAccess, hasAccessOf, type PathEntry } from './path-entry.ts'
-import { MODE_BY_READERS, readersOfKey } from './readers.ts'
+import {
+  entryAt,
+  type FileAccess,
+  hasAccessOf,
+  MODE_BY_READERS,
+  type PathEntry,
+  readersOfKey,
+} from './path-entry.ts'
 import { EXCLUDED_FOLDER, HOST_FOLDERS, hostPathOf, isGenerated } from './release-files.ts'
 import { pathsOfWorkers } from './worker-keys.ts'
 
@@ -148,10 +153,7 @@ export class HostFiles {
     const group = workerGroupOf(this.#binary, join(this.#folder, 'nginx.conf'), edited)
     const keys = this.#keysOfWorkers(known, edited)
     const steps = [...edits]
-      .sort(
-        ([pathA, entryA], [pathB, entryB]) =>
-          this.#installOrder(pathA, entryA) - this.#installOrder(pathB, entryB),
-      )
+      .sort((a, b) => this.#installOrder(...a) - this.#installOrder(...b))
       .flatMap(([path, entry]) => stepsFor(path, entry, this.#folder, group))
       .concat(keys.map(path => openToWorkersStep(path, this.#folder, group)))
 
@@ -236,12 +238,8 @@ export class HostFiles {
   }
 
   #write({ records, own }: StoredState): void {
-    const write = (file: string, content: object): void => {
-      writeDurable(`${file}.new`, JSON.stringify(content), 0o600)
-      renameSync(`${file}.new`, file)
-    }
-    write(this.#ownFile, own)
-    write(this.#recordsFile, records)
+    replaceDurablySync(this.#ownFile, JSON.stringify(own))
+    replaceDurablySync(this.#recordsFile, JSON.stringify(records))
   }
 }
 

@@ -16,7 +16,7 @@ import { decodeText } from '../../../lib/os/files.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { harmlessLine } from '../../../lib/pure/harmless.ts'
 import { STREAM_LINE_FILE } from '../../../nginx/stream-line.ts'
-import { FOLDER_BY_READERS } from './readers.ts'
+import { FOLDER_BY_READERS } from './path-entry.ts'
 import { upstreamBlock } from './upstream.ts'
 
 export interface ConfigKey {
@@ -59,7 +59,7 @@ const NAME = /^[A-Za-z0-9_][A-Za-z0-9._-]*$/
  * symbolic links.
  */
 export const HOST_FOLDERS = [...Object.values(FOLDER_BY_READERS), 'links'] as const
-/** The top folder of the exclusions: see ../revisions/exclusions.ts. */
+/** The top folder of the exclusions: see ../revisions/own-files.ts. */
 export const EXCLUDED_FOLDER = 'excluded'
 /** Matches a host file's name: a valid top folder, then 1 to 8 parts other than `.` and `..`. */
 const HOST_FILE_NAME =

@@ -17,13 +17,26 @@ import { NginxControl, type ReloadResult } from '../../../nginx/nginx-control.ts
 import { bootTimeMs, ROUNDING_MS, timesOf } from '../../../nginx/nginx-processes.ts'
 import { isWithin } from '../../../platform/settings/installation-paths.ts'
 import type { HostDifference, HostNeed } from '../api-types.ts'
-import { type ComparedHost, comparedHost, differencesOf } from './host-differences.ts'
+import {
+  type ComparedHost,
+  comparedHost,
+  compiledLinkOf,
+  differencesOf,
+  type NeedsByFile,
+  needsInDump,
+  RunningNeeds,
+} from './host-differences.ts'
 import { HostFiles } from './host-files.ts'
 import { LoadedFiles } from './loaded-files.ts'
 import type { ReleaseHistory } from './own-versions.ts'
-import { compiledLinkOf, type NeedsByFile, needsInDump, RunningNeeds } from './running-needs.ts'
-import { type SitePorts, untilCompiled, untilSitesFit } from './site-sockets.ts'
-import { hasOwnStreamBlock, streamBlockFits, testWithOneStreamBlock } from './stream-block.ts'
+import {
+  hasOwnStreamBlock,
+  type SitePorts,
+  streamBlockFits,
+  testWithOneStreamBlock,
+  untilCompiled,
+  untilSitesFit,
+} from './site-sockets.ts'
 import { findTakenNames } from './taken-names.ts'
 
 export type CheckResult =

@@ -4,13 +4,23 @@
  * `listen` would leave its address to them alone, and a new one would take its address from them.
  */
 
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { pollUntil } from '../../../lib/os/wait.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
+import { filesOfDump } from '../../../nginx/config/dump.ts'
+import { COMPILED_LINK } from '../../../nginx/config/includes.ts'
 import { isWildcard } from '../../../nginx/host-listeners.ts'
+import { type LinkPaths, type MirroredTest, testMirrored } from '../../../nginx/mirrored-test.ts'
+import {
+  STREAM_BLOCK_FILE,
+  STREAM_SITES_FILE,
+  STREAM_SITES_LINE,
+  streamPlaceOf,
+} from '../../../nginx/stream-line.ts'
 import type { Description } from '../../compiler/process/generations.ts'
 import type { BoundAddress } from '../../compiler/site-renderer.ts'
+import { compiledLinkOf } from './host-differences.ts'
 
 /** The compiler looks at the files every 2 s. It may be stopped, or have a reason to leave a socket out. */
 const WAIT_MS = 8_000
@@ -46,8 +56,7 @@ export async function untilSitesFit(
 
 /** Waits for a limited time until the compiler's newest generation fits the installed files. */
 export async function untilCompiled(fits: () => boolean): Promise<void> {
-  const deadline = performance.now() + WAIT_MS
-  while (!fits() && performance.now() < deadline) await sleep(POLL_MS)
+  await pollUntil(fits, { timeoutMs: WAIT_MS, pollMs: POLL_MS })
 }
 
 function socketsOfSites(link: string): readonly BoundAddress[] {
@@ -58,4 +67,44 @@ function socketsOfSites(link: string): readonly BoundAddress[] {
 function singleAddresses(sockets: readonly BoundAddress[], port: number): string {
   const single = sockets.filter(socket => socket.port === port && !isWildcard(socket.address))
   return [...new Set(single.map(({ address }) => address))].sort().join()
+}
+
+// Lets a push add or remove the operator's `stream` block on a gateway with TCP or UDP sites. nginx allows only one such
+// block. The compiler writes one for the sites unless the operator has one, but it sees the pushed files only once they are
+// installed.
+
+const DUPLICATE = '"stream" directive is duplicate'
+
+/** Like `testMirrored`, but the compiler's block gives way to a pushed block that includes the sites. */
+export async function testWithOneStreamBlock(
+  paths: LinkPaths,
+  test: MirroredTest,
+): ReturnType<typeof testMirrored> {
+  const first = await testMirrored(paths, test)
+  if (first.ok || !first.stderr.includes(DUPLICATE) || !isCompiled(paths, STREAM_BLOCK_FILE))
+    return first
+  const replaced = new Map(test.replaced).set(`${COMPILED_LINK}/${STREAM_BLOCK_FILE}`, '')
+  const second = await testMirrored(paths, { ...test, replaced })
+  if (!second.ok) return second
+  const { ownBlock, isIncluded } = streamPlaceOf(filesOfDump(second.stdout))
+  if (ownBlock === undefined) return first
+  if (isIncluded) return second
+  const stderr = `the stream block in ${ownBlock.file} would end all TCP and UDP sites. Add this line at its end: ${STREAM_SITES_LINE}`
+  return { ...second, ok: false, stderr }
+}
+
+/** @param dump output of `nginx -T` */
+export function hasOwnStreamBlock(dump: string): boolean {
+  return dump.includes('stream') && streamPlaceOf(filesOfDump(dump)).ownBlock !== undefined
+}
+
+/** Whether exactly one block has the sites. With none, a reload would close their ports. */
+export function streamBlockFits(paths: LinkPaths, hasOwnBlock: boolean): boolean {
+  return (
+    !isCompiled(paths, STREAM_SITES_FILE) || isCompiled(paths, STREAM_BLOCK_FILE) !== hasOwnBlock
+  )
+}
+
+function isCompiled(paths: LinkPaths, file: string): boolean {
+  return existsSync(join(compiledLinkOf(paths), file))
 }

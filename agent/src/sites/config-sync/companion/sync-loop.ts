@@ -18,8 +18,8 @@ import type { OldWorkerLimiter } from './worker-bound.ts'
 export interface SyncAgent {
   /**
    * Waits until the index of the configuration keys differs from `after`, or until `waitMs` has passed, and returns all
-   * keys. On a Raft member, the result includes every write that was acknowledged before the call. On an edge (a
-   * gateway that is not a member), the result may be stale.
+   * keys. On a Raft member, the result includes every write that was acknowledged before the call. On an edge, the
+   * result may be stale.
    * @throws Error with a message for the operator
    */
   fetchKeys(after: number | null, waitMs: number): Promise<ConfigKeys>
@@ -57,6 +57,11 @@ const ERROR_PAUSE_MS = 500
 const REPORT_GAP_MS = 50
 /** How often the host is compared with what its files need. */
 const COMPARE_MS = 9_000
+
+interface ReportLoopOptions extends Omit<SyncLoopOptions, 'oldWorkers'> {
+  /** Resolves at the next change of the report. */
+  readonly changed: () => Promise<void>
+}
 
 export interface SyncLoopOptions {
   readonly configSync: ConfigSync
@@ -137,49 +142,33 @@ async function nextKeys(
   }
 }
 
-/** Waits until a reload is allowed, then returns the newest keys. */
+/** Waits for further changes, for the minimum time between reloads, and for old workers to end. Then returns the newest keys. */
 async function newestKeysWhenAllowed(
-  options: SyncLoopOptions,
+  { configSync, agent, intervals, oldWorkers, signal }: SyncLoopOptions,
   keys: ConfigKeys,
   lastReloadAt: number,
 ): Promise<ConfigKeys> {
-  options.configSync.reportPending(keys.index, 'waiting for further changes')
-  await untilReloadAllowed(options, { index: keys.index, lastReloadAt })
-  return options.agent.fetchKeys(null, 0).catch(() => keys)
-}
-
-/** Waits for further changes, for the minimum time between reloads, and for old workers to end. */
-async function untilReloadAllowed(
-  { configSync, intervals, oldWorkers, signal }: SyncLoopOptions,
-  { index, lastReloadAt }: { readonly index: number; readonly lastReloadAt: number },
-): Promise<void> {
+  const { index } = keys
+  configSync.reportPending(index, 'waiting for further changes')
   await pause(intervals.batchMs, signal)
   await pause(lastReloadAt + intervals.reloadGapMs - performance.now(), signal)
   const blockedAt = performance.now() + intervals.blockedMs
   while (!signal.aborted) {
     const why = oldWorkers.obstacle()
-    if (why === null) return
+    if (why === null) break
     if (performance.now() < blockedAt) configSync.reportPending(index, why)
     else configSync.reportBlocked(`index ${index} is not applied: ${why}`)
     await pause(intervals.reloadGapMs, signal)
   }
+  return agent.fetchKeys(null, 0).catch(() => keys)
 }
 
 /**
  * Sends the report to the agent whenever the report changes. An unchanged report is repeated
  * regularly, so that the agent knows that this process is running.
  */
-export async function runReportLoop({
-  configSync,
-  agent,
-  intervals,
-  changed,
-  log,
-  signal,
-}: Omit<SyncLoopOptions, 'oldWorkers'> & {
-  /** Resolves at the next change of the report. */
-  readonly changed: () => Promise<void>
-}): Promise<void> {
+export async function runReportLoop(options: ReportLoopOptions): Promise<void> {
+  const { configSync, agent, intervals, changed, log, signal } = options
   let lastError = ''
   let compareAt = 0
   while (!signal.aborted) {

@@ -6,13 +6,17 @@
  *     server app.internal:8080;   →   server 10.0.0.7:8080; # app.internal
  */
 
-import { readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
+import { replaceDurablySync } from '../../../lib/os/files.ts'
 import { bracketed } from '../../../lib/os/sockets.ts'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import type { ReleaseFile, ReleaseFiles } from './release-files.ts'
 
 /** Returns the addresses of a name, and throws if it has none. */
 export type Lookup = (name: string) => Promise<readonly string[]>
+
+type Addresses = Record<string, readonly string[]>
 
 export interface ResolvedFiles {
   readonly files: ReleaseFiles
@@ -42,7 +46,7 @@ export class UpstreamAddresses {
 
   /**
    * Returns the files with addresses in place of names. A name that no longer resolves keeps its
-   * last addresses. A name that never resolved becomes a server that is marked `down`.
+   * last addresses. A name that never resolved becomes a backend that is marked `down`.
    */
   async resolve(files: ReleaseFiles): Promise<ResolvedFiles> {
     const texts = new Map(
@@ -53,8 +57,9 @@ export class UpstreamAddresses {
     const names = new Set([...texts.values()].flatMap(namesIn))
     if (names.size === 0) return { files, lost: [], hasNames: false }
 
-    const last = this.#lastAddresses()
-    const addresses: Record<string, readonly string[]> = {}
+    // Without a readable file, names without an address are down until they resolve.
+    const last: Addresses = parsedOrNull(() => JSON.parse(readFileSync(this.#file, 'utf8'))) ?? {}
+    const addresses: Addresses = {}
     const lost: string[] = []
     // The lookups run in parallel, because a failing one may take seconds.
     const lookups = [...names].map(
@@ -66,29 +71,14 @@ export class UpstreamAddresses {
       if (known !== undefined) addresses[name] = known
     }
 
-    this.#remember(addresses, last)
+    const text = JSON.stringify(addresses)
+    if (text !== JSON.stringify(last)) replaceDurablySync(this.#file, text, 0o644)
     const resolved = new Map(files)
     for (const [path, text] of texts) {
       const bytes = Buffer.from(withAddresses(text, addresses))
       resolved.set(path, { ...(files.get(path) as ReleaseFile), bytes })
     }
     return { files: resolved, lost, hasNames: true }
-  }
-
-  #lastAddresses(): Readonly<Record<string, readonly string[]>> {
-    try {
-      return JSON.parse(readFileSync(this.#file, 'utf8'))
-    } catch {
-      // The file does not exist yet, or a crash has truncated it. Names without an address are then
-      // down until they resolve.
-      return {}
-    }
-  }
-
-  #remember(addresses: object, last: object): void {
-    if (JSON.stringify(addresses) === JSON.stringify(last)) return
-    writeFileSync(`${this.#file}.new`, JSON.stringify(addresses))
-    renameSync(`${this.#file}.new`, this.#file)
   }
 }
 
@@ -99,10 +89,7 @@ function namesIn(text: string): string[] {
 }
 
 /** Writes one `server` line for each address, as nginx does for a name. */
-function withAddresses(
-  text: string,
-  addressesByName: Readonly<Record<string, readonly string[]>>,
-): string {
+function withAddresses(text: string, addressesByName: Addresses): string {
   return text.replace(SERVER, (line, name: string, port = '', options = '') => {
     if (isIP(name) !== 0 || name === 'unix') return line
     const addresses = Object.hasOwn(addressesByName, name) ? (addressesByName[name] ?? []) : []

@@ -10,8 +10,8 @@
 
 import { harmlessLine } from '../../../lib/pure/harmless.ts'
 import type { Revision } from '../api-types.ts'
-import { diffFiles, type Edits, formatDiff, type Manifest, manifestOf } from './files.ts'
-import { ConfigSyncRefusal, type PushRequest } from './requests.ts'
+import { diffFiles, type Edits, formatDiff, type Manifest, manifestOf, withEdits } from './files.ts'
+import { type ConfigSyncRefusal, conflict, type PushRequest } from './requests.ts'
 import type { LastChange, RevisionDraft, RevisionStore, RevisionStoreState } from './store.ts'
 
 export interface Push {
@@ -82,16 +82,11 @@ async function conflictRefusal(
   { state, edits, base }: Push,
   names: readonly string[],
 ): Promise<ConfigSyncRefusal> {
-  const onlyConflicting = <T>(all: ReadonlyMap<string, T | null>) =>
-    new Map(
-      [...all].filter(
-        (entry): entry is [string, T] => names.includes(entry[0]) && entry[1] !== null,
-      ),
-    )
-
+  const onlyConflicting = <T>(all: ReadonlyMap<string, T>) =>
+    new Map([...all].filter(([name]) => names.includes(name)))
   const known = await knownVersions(store, base)
-  const before =
-    known === null ? onlyConflicting(edits) : await store.contents(onlyConflicting(known))
+  const pushed = withEdits(new Map(), onlyConflicting(edits))
+  const before = known === null ? pushed : await store.contents(onlyConflicting(known))
   const lastChanges = new Map(state.head.lastChanges)
   const lines = [
     base === undefined
@@ -101,7 +96,7 @@ async function conflictRefusal(
     formatDiff(await diffFiles(before, onlyConflicting(state.files), store.parts.read)),
     'Nothing was written. Fetch these changes with "config-sync pull", or overwrite them with --force',
   ]
-  return new ConfigSyncRefusal('CONFLICT', lines.join('\n'))
+  return conflict(lines.join('\n'))
 }
 
 function describeLastChange(last: LastChange | undefined): string {

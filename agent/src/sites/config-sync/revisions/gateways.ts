@@ -3,11 +3,19 @@
  * the gateway for a trial push: a push that one gateway runs before all others.
  */
 
+import { z } from 'zod'
 import { namesText } from '../../../lib/pure/format.ts'
 import type { Gather } from '../../../platform/gather/gather.ts'
-import type { Query, Role } from '../../../platform/gather/topic.ts'
-import { configSyncTopic, type GatewayReport, REPORT_REQUEST, reportOf } from './gateway-report.ts'
-import { ConfigSyncRefusal } from './requests.ts'
+import { requireFleet } from '../../../platform/gather/members.ts'
+import type { GatewayRequest, Outcome, Query, Role } from '../../../platform/gather/topic.ts'
+import {
+  CONFIG_SYNC_STATES,
+  type ConfigSyncStatus,
+} from '../../../types/gateways/config-sync-status.ts'
+import type { Condition, Trials } from '../../model/stages/trials.ts'
+import { edgeState } from '../api-types.ts'
+import { conflict } from './requests.ts'
+import type { Revisions } from './revisions.ts'
 
 export interface GatewaysOptions {
   /** Sends a query to one gateway, or to all. */
@@ -32,7 +40,17 @@ export class Gateways {
 
   constructor(options: GatewaysOptions) {
     this.#options = options
-    this.#query = options.gather.topic(configSyncTopic(options.ownReport))
+    this.#query = options.gather.topic({
+      own: options.ownReport,
+      members: { request: () => REPORT_REQUEST },
+      // The query has no parameters, so `question` is null. `value` validates an edge's response.
+      edges: {
+        name: 'config-sync',
+        timeoutMs: TIMEOUT_MS,
+        question: () => null,
+        value: edgeStateOf,
+      },
+    })
   }
 
   async report(id: string, token: string | null): Promise<GatewayReport> {
@@ -57,9 +75,8 @@ export class Gateways {
    * can
    */
   async chooseForTrial(requested: string | undefined, token: string | null): Promise<string> {
-    // The chosen gateway's report decides whether all gateways get the push, so a Raft member is preferred to an edge
-    // (a non-member gateway, which is trusted less). `reports` lists the members first, and the first suitable gateway
-    // is chosen.
+    // The chosen gateway's report decides whether all gateways get the push, so a Raft member is preferred to an edge,
+    // which is trusted less. `reports` lists the members first, and the first suitable gateway is chosen.
     const groups = await this.reports(token)
     const candidates = groups
       .map(group => ({ ...group, nodes: group.nodes.filter(id => id === (requested ?? id)) }))
@@ -69,10 +86,7 @@ export class Gateways {
         role === 'member' ? nodes : 'or an edge',
       )
       const choice = [...new Set(choices)].join(', ')
-      throw new ConfigSyncRefusal(
-        'CONFLICT',
-        `${requested} is not a member; choose one of ${choice}`,
-      )
+      throw conflict(`${requested} is not a member; choose one of ${choice}`)
     }
 
     // In these states, the gateway's companion (the process that installs the files) is working. `runsCanaries` says
@@ -85,9 +99,114 @@ export class Gateways {
       group =>
         `${namesText(group.nodes)}: ${isUp(group) ? 'its companion has not fetched the files yet' : group.state}`,
     )
-    throw new ConfigSyncRefusal(
-      'CONFLICT',
+    throw conflict(
       `a trial push needs a running nginx and companion (${reasons.join(', ')}). Start both on a gateway, or push without --canary`,
     )
   }
+}
+
+// A member is asked over HTTP: its report is the field `structure` of its `/status`. An edge is asked with a message. Edges
+// are trusted less than members, so an edge's report never causes a stored push to be undone.
+
+const TIMEOUT_MS = 2_000
+const ERROR_CHARS_MAX = 400
+
+/** What a gateway's agent knows from its companion, the process that installs the files. */
+export interface GatewayReport extends Pick<ConfigSyncStatus, 'index' | 'tried' | 'error'> {
+  /**
+   * The state that the companion reports, such as `ok`; or `off` if config sync is off, or `silent`
+   * if the agent does not respond.
+   */
+  readonly state: string
+  readonly warning?: string | null | undefined
+  /**
+   * The age of the companion's report in ms. When all edges are queried, they omit the age, so that
+   * otherwise equal responses can be merged.
+   */
+  readonly toldMs?: ConfigSyncStatus['toldMs']
+  /**
+   * Whether the gateway can run a trial push, which one gateway runs before all others. Missing
+   * until the companion has fetched its files.
+   */
+  readonly runsCanaries?: boolean
+}
+
+/** Fetches the report of one gateway from its `/status`. */
+export const REPORT_REQUEST: GatewayRequest<GatewayReport> = {
+  path: '/status',
+  timeoutMs: TIMEOUT_MS,
+  parse: reportInStatus,
+  parseOfEdge(json) {
+    const report = reportInStatus(json)
+    return { ...edgeStateOf(report), toldMs: Number(report.toldMs) || 0 }
+  },
+}
+
+/**
+ * Returns a gateway's report, or the state `silent` if it did not respond.
+ * @param outcome null if there is no such gateway
+ */
+export function reportOf(outcome: Outcome<GatewayReport> | null): GatewayReport {
+  // `silence` says why the gateway has sent no report, and is null if it has sent one.
+  if (outcome?.silence === null) return outcome.value
+  const { status = null, detail } = outcome?.silence ?? {}
+  const error = status === null ? null : `its agent answers /status with ${status}: ${detail}`
+  return emptyReport('silent', error)
+}
+
+function reportInStatus(json: unknown): GatewayReport {
+  return (requireFleet(json) as { structure?: GatewayReport }).structure ?? emptyReport('off')
+}
+
+/**
+ * Validates an edge's report and shortens its error message. Up to 1,000 edges may each send a
+ * different message, and the combined response must stay small.
+ */
+function edgeStateOf(json: unknown): z.infer<typeof edgeState> {
+  const { state, index, tried, error, warning, runsCanaries = false } = json as ConfigSyncStatus
+  const short = (text: string) => text.replace(/\p{Cc}+/gu, '; ').slice(0, ERROR_CHARS_MAX)
+  const report = { state: z.enum(CONFIG_SYNC_STATES).parse(state), index, tried, runsCanaries }
+  const messages = {
+    error: error ? short(error) : null,
+    ...(warning && { warning: short(warning) }),
+  }
+  return edgeState.parse({ ...report, ...messages })
+}
+
+function emptyReport(state: string, error: string | null = null): GatewayReport {
+  return { state, error, index: null, tried: null, toldMs: null }
+}
+
+// Lets `sites/stages` drive the trial pushes of config sync. A trial push runs on one gateway
+// first; the rollout code watches that gateway, and then promotes the push to all gateways or
+// withdraws it.
+
+export function createTrialControl(revisions: Revisions): Trials {
+  const { store, gateways } = revisions
+  return {
+    // The store's `head` record calls the trial push `canary`.
+    current: async () => (await store.head()).head.canary,
+    // `trialSecret` is the token of the client that started the trial push.
+    conditionOf: async node =>
+      conditionOf(await gateways.report(node, revisions.trialSecret), await store.trialIndex(node)),
+    finish: (id, failure) => revisions.finishTrial(id, failure),
+  }
+}
+
+/**
+ * Tells from a gateway's report whether it runs the trial push, is still loading it, or has failed.
+ * @param trialIndex the log index from which the gateway has the trial push's configuration
+ */
+export function conditionOf(report: GatewayReport, trialIndex: number): Condition {
+  // `index` is the log index of the files that nginx runs, and `tried` that of the newest files
+  // tested. `toldMs` is the report's age. `runsCanaries` says that the gateway can run
+  // trial pushes.
+  const { state, index, tried, error, toldMs, runsCanaries = false } = report
+  if (state === 'stopped') return { kind: 'failed', why: 'nginx is not running' }
+  if (state === 'rejected' && (tried ?? 0) >= trialIndex)
+    return { kind: 'failed', why: error ?? state }
+  if (runsCanaries && ['ok', 'pending'].includes(state) && (index ?? 0) >= trialIndex)
+    return { kind: 'running', ageMs: toldMs ?? 0 }
+  const cause = error ?? `its state is ${state}`
+  return { kind: 'loading', why: `it does not run the configuration: ${cause}` }
 }

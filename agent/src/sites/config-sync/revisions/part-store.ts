@@ -4,7 +4,7 @@ import { commit, Records } from '../../../platform/records.ts'
 import type { StoreNode } from '../../../server/site-manager/interface.ts'
 import type { Manifest } from './files.ts'
 import { PART_BYTES, type PartReader } from './parts.ts'
-import { ConfigSyncRefusal } from './requests.ts'
+import { conflict } from './requests.ts'
 
 const PARTS = new Records<Buffer>('structure/parts/')
 
@@ -46,7 +46,7 @@ export class PartStore {
     const unused = [...stored].filter(id => !used.has(hashIn(id)))
     if (unused.length > UNUSED_PARTS_MAX || bytesOf(unused, () => true) > KEPT_BYTES_MAX) {
       const problem = `unfinished pushes have left more than ${KEPT_BYTES_MAX / 2 ** 20} MiB or ${UNUSED_PARTS_MAX} parts of files, which are deleted after ${UPLOAD_MS / 60_000} minutes; push again then`
-      throw new ConfigSyncRefusal('CONFLICT', problem)
+      throw conflict(problem)
     }
     for (const { sha256 } of wanted) this.#uploadedAt.set(sha256, performance.now())
     await commit(

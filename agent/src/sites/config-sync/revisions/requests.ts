@@ -104,3 +104,7 @@ export class ConfigSyncRefusal extends Error {
     this.code = code
   }
 }
+
+export function conflict(problem: string): ConfigSyncRefusal {
+  return new ConfigSyncRefusal('CONFLICT', problem)
+}

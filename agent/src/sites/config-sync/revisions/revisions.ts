@@ -9,8 +9,7 @@
  *     parts.ts       stores large files in parts
  *     recording.ts   enters a revision in the cluster's history; way-back.ts undoes such an entry
  *     upkeep.ts      records plain writes in the background
- *     trials.ts      lets sites/stages watch a trial push, and promote or withdraw it
- *     gateways.ts    asks what the nginx of each gateway runs
+ *     gateways.ts    asks what the nginx of each gateway runs, and lets sites/stages watch a trial push
  *
  * A trial push (`canary`) runs on one gateway first. A trial push does not change the configuration
  * keys. Its edits are stored apart, and only the chosen gateway gets the keys with those edits
@@ -26,11 +25,12 @@
  */
 
 import { randomUUID } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { clusterClock } from '../../../lib/os/cluster-clock.ts'
 import { oneAtATime } from '../../../lib/os/one-at-a-time.ts'
+import { pollUntil } from '../../../lib/os/wait.ts'
 import { assert } from '../../../lib/pure/assert.ts'
 import { catchUp } from '../../../platform/records.ts'
+import type { StoreNode } from '../../../server/site-manager/interface.ts'
 import type {
   ChangeResult,
   FleetStatus,
@@ -41,7 +41,6 @@ import type {
 } from '../api-types.ts'
 import { isHostFile } from '../companion/release-files.ts'
 import { checkConflicts } from './conflicts.ts'
-import { withoutExcluded } from './exclusions.ts'
 import {
   changesBetween,
   diffFiles,
@@ -51,11 +50,12 @@ import {
   withEdits,
 } from './files.ts'
 import { Gateways, type GatewaysOptions } from './gateways.ts'
-import { mayChangeOwnFiles } from './own-files.ts'
+import { mayChangeOwnFiles, withoutExcluded } from './own-files.ts'
 import { parseStub, wholeContent } from './parts.ts'
 import { PlainWriters, withNotes } from './recording.ts'
 import {
   ConfigSyncRefusal,
+  conflict,
   type PartsRequest,
   type PushRequest,
   type Requester,
@@ -64,7 +64,6 @@ import {
 import {
   DRAFT_DEFAULTS,
   type RevisionDraft,
-  type RevisionNode,
   RevisionStore,
   type RevisionStoreState,
   type StoredRevision,
@@ -87,7 +86,7 @@ export class Revisions {
   trialSecret: string | null = null
   /** Remembers who has made plain writes since the last revision. */
   readonly plainWriters: PlainWriters = new PlainWriters()
-  readonly #node: RevisionNode
+  readonly #node: StoreNode
   readonly #oneAtATime = oneAtATime()
   /**
    * True once this node has found that all configuration keys, if any, are recorded in a revision. Later differences
@@ -98,7 +97,7 @@ export class Revisions {
   /** The log index and the monotonic time of the latest change of a configuration key. */
   #lastWrite = { index: 0, at: 0 }
 
-  constructor(prefix: string, options: GatewaysOptions & { readonly node: RevisionNode }) {
+  constructor(prefix: string, options: GatewaysOptions & { readonly node: StoreNode }) {
     this.prefix = prefix
     this.#node = options.node
     this.store = new RevisionStore(options.node, prefix)
@@ -189,10 +188,9 @@ export class Revisions {
 
   /** Stores the request's files as a new revision, or starts a trial push with them. */
   async push(request: PushRequest, requester: Requester): Promise<PushResult> {
-    const { id = randomUUID(), author, directory, base, canary } = request
-    const message = request.message || (requester.origin.message ?? '')
-    // The origin tells the cluster's history who has made the change, and why.
-    const origin = withNotes(requester.origin, request)
+    const { directory, base, canary } = request
+    const unchecked: RevisionDraft = { ...draftOf('push', request, requester), directory }
+    const { id, author, message } = unchecked
     const requestedEdits: Edits = new Map(
       request.files.map(({ name, content }) => [
         name,
@@ -206,23 +204,8 @@ export class Revisions {
       this.#requireRights(requestedEdits, requester)
       refuseDuringTrial(state)
       const edits = editsBetween(state.files, withEdits(state.files, requestedEdits))
-      const token = requester.tokenName
-      const uncheckedDraft: RevisionDraft = {
-        ...DRAFT_DEFAULTS,
-        kind: 'push',
-        id,
-        author,
-        token,
-        directory,
-        message,
-        origin,
-      }
-
-      const push = { state, draft: uncheckedDraft, edits, base }
-      const draft = {
-        ...uncheckedDraft,
-        ...(await checkConflicts(this.store, push, request.force)),
-      }
+      const push = { state, draft: unchecked, edits, base }
+      const draft = { ...unchecked, ...(await checkConflicts(this.store, push, request.force)) }
       replaced = draft.replaced
 
       if (edits.size === 0 || request.dryRun) return
@@ -249,15 +232,13 @@ export class Revisions {
 
   /** Restores an earlier revision as a new one, and withdraws a running trial push. */
   rollback(request: RollbackRequest, requester: Requester): Promise<ChangeResult> {
-    const { id = randomUUID(), author } = request
-    const message = request.message || (requester.origin.message ?? '')
-    const origin = withNotes(requester.origin, request)
-    const token = requester.tokenName
+    const draft = draftOf('rollback', request, requester)
+    const { id, author, token } = draft
     return this.#changeOnce(id, async state => {
       const { newest, canary } = state.head
       if (request.newest !== undefined && request.newest !== newest) {
         const problem = `the rollback expects revision ${request.newest} to be the newest, but the newest revision is ${newest}; nothing was changed. Check "config-sync log", then roll back again`
-        throw new ConfigSyncRefusal('CONFLICT', problem)
+        throw conflict(problem)
       }
 
       const reason = `rollback by ${author || token || 'an operator'}`
@@ -270,17 +251,7 @@ export class Revisions {
       const restored = request.to ?? (withdrawn ? newest : previousOf(newest))
       const edits = await this.#editsTo(restored, state)
       this.#requireRights(edits, requester)
-      const draft: RevisionDraft = {
-        ...DRAFT_DEFAULTS,
-        kind: 'rollback',
-        id,
-        author,
-        token,
-        message,
-        restored,
-        origin,
-      }
-      if (edits.size > 0) await this.store.commit(state, draft, edits, withdrawn)
+      if (edits.size > 0) await this.store.commit(state, { ...draft, restored }, edits, withdrawn)
       else if (withdrawn) await this.store.setTrial(state, withdrawn)
     })
   }
@@ -319,9 +290,9 @@ export class Revisions {
    */
   async #untilRecorded(): Promise<void> {
     const { index, at } = this.#lastWrite
-    while (performance.now() < at + RECORD_WAIT_MS && (await this.store.head()).headIndex < index) {
-      await sleep(50)
-    }
+    const timeoutMs = at + RECORD_WAIT_MS - performance.now()
+    const isRecorded = async () => (await this.store.head()).headIndex >= index
+    if (timeoutMs > 0) await pollUntil(isRecorded, { timeoutMs, pollMs: 50 })
   }
 
   async #publicTrial(canary: StoredTrial): Promise<TrialPush> {
@@ -352,7 +323,7 @@ export class Revisions {
       checked.add(`${content}`)
       if ((await wholeContent(content, this.store.parts.read)) !== null) continue
       const problem = `parts of ${name} are missing, for example because the leader has changed; nothing was written, push again`
-      throw new ConfigSyncRefusal('CONFLICT', problem)
+      throw conflict(problem)
     }
   }
 
@@ -411,12 +382,8 @@ export class Revisions {
     if (changesBetween(await this.store.manifest(newest), manifestOf(state.files)).length > 0) {
       // A revision of plain writes has the kind `keys`.
       const kind = newest > 0 || this.#hasBaseline ? 'keys' : 'initial'
-      await this.store.commit(
-        state,
-        { ...DRAFT_DEFAULTS, kind, ...(origin && { origin }) },
-        new Map(),
-        canary,
-      )
+      const draft: RevisionDraft = { ...DRAFT_DEFAULTS, kind, ...(origin && { origin }) }
+      await this.store.commit(state, draft, new Map(), canary)
       return { ...state, ...(await this.store.head()) }
     }
     this.#hasBaseline = true
@@ -432,12 +399,23 @@ function previousOf(newest: number): number {
 
 function refuseDuringTrial({ head: { canary } }: RevisionStoreState): void {
   if (canary?.state !== 'running') return
-  throw new ConfigSyncRefusal(
-    'CONFLICT',
+  throw conflict(
     `a trial push by ${canary.author} is running on ${canary.node}. Wait until it has finished, or withdraw it with "config-sync rollback"`,
   )
 }
 
 function publicRevision({ id: _id, directory: _directory, ...revision }: StoredRevision): Revision {
   return revision
+}
+
+function draftOf(
+  kind: 'push' | 'rollback',
+  request: PushRequest | RollbackRequest,
+  requester: Requester,
+): RevisionDraft {
+  const { id = randomUUID(), author } = request
+  const message = request.message || (requester.origin.message ?? '')
+  // The origin tells the cluster's history who has made the change, and why.
+  const origin = withNotes(requester.origin, request)
+  return { ...DRAFT_DEFAULTS, kind, id, author, token: requester.tokenName, message, origin }
 }

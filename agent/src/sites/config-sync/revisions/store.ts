@@ -33,9 +33,7 @@ import {
 } from './files.ts'
 import { PartStore } from './part-store.ts'
 import { fileObjects, looksAutomated } from './recording.ts'
-import { ConfigSyncRefusal } from './requests.ts'
-
-export type RevisionNode = StoreNode
+import { ConfigSyncRefusal, conflict } from './requests.ts'
 
 /**
  * How many revisions are kept: the newest 51 of any kind, plus the newest 51 pushes and rollbacks. The second rule
@@ -130,10 +128,10 @@ const TRIALS = new Records<[name: string, base64: string | null][]>('structure/t
 
 export class RevisionStore {
   readonly parts: PartStore
-  readonly #node: RevisionNode
+  readonly #node: StoreNode
   readonly #prefix: string
 
-  constructor(node: RevisionNode, prefix: string) {
+  constructor(node: StoreNode, prefix: string) {
     this.parts = new PartStore(node)
     this.#node = node
     this.#prefix = prefix
@@ -145,7 +143,7 @@ export class RevisionStore {
     const { index, rows } = await query(this.#node, { kind: 'rows', scope })
     if (rows === null) {
       const problem = `the keys below ${this.#prefix} exceed 16 MiB; delete some with "raft-nginx kv"`
-      throw new ConfigSyncRefusal('CONFLICT', problem)
+      throw conflict(problem)
     }
     const nameOf = (key: Uint8Array) => Buffer.from(key).toString().slice(this.#prefix.length)
     return {
@@ -379,8 +377,7 @@ export class RevisionStore {
 }
 
 function concurrentChange(): ConfigSyncRefusal {
-  return new ConfigSyncRefusal(
-    'CONFLICT',
+  return conflict(
     'another client has changed some of these keys at the same time; nothing was written, try again',
   )
 }

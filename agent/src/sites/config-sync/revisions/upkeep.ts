@@ -9,85 +9,55 @@
  */
 
 import { onBeat } from '../../../lib/os/beat.ts'
+import { withoutOverlap } from '../../../lib/os/one-at-a-time.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
-import type { Logger } from '../../../lib/pure/logger.ts'
+import { untilStopping } from '../../../platform/feature.ts'
 import { cachedUntilChange } from '../../../platform/records.ts'
 import type { StoreFeed } from '../../../server/site-manager/interface.ts'
+import type { Agent } from '../../feature.ts'
 import type { Revisions } from './revisions.ts'
-import type { RevisionNode } from './store.ts'
 
 /** Plain writes within this time become one revision. */
 const INTERVAL_MS = 500
 
-export interface UpkeepOptions {
-  readonly revisions: Revisions
-  readonly node: RevisionNode
-  /** Announces the changes of keys that this node applies. */
-  readonly feed: StoreFeed
-  readonly log: Logger
-}
-
-export class RevisionUpkeep {
-  readonly #options: UpkeepOptions
-  readonly #readTrialIfChanged: () => Promise<void>
-  /** Number of changes of configuration keys so far. */
-  #writes = 0
-  /** The value of `#writes` when the last revision was recorded. -1 forces a first check. */
-  #recordedWrites = -1
+/** Runs until the agent stops. @param feed announces the changes of keys that this node applies */
+export function startRevisionUpkeep(agent: Agent, revisions: Revisions, feed: StoreFeed): void {
+  const { clientNode: node, logger, stopping } = agent
+  let writes = 0
+  /** The value of `writes` when the last revision was recorded. -1 forces a first check. */
+  let recordedWrites = -1
   /** The log index at which this node's last trial push began or ended. */
-  #trialIndex = 0
+  let trialIndex = 0
+  let lastError = ''
 
-  constructor(options: UpkeepOptions) {
-    this.#options = options
-    // The trial push is stored in a hidden key, so it is read again only after a hidden key has
-    // changed.
-    this.#readTrialIfChanged = cachedUntilChange(options.feed, () => this.#readTrial())
-  }
+  const bytes = Buffer.from(revisions.prefix)
+  const stopListening = feed.listen({ kind: 'prefix', bytes }, index => {
+    revisions.noteWrite(index)
+    writes++
+  })
 
-  run(signal: AbortSignal): void {
-    const { revisions, feed, log } = this.#options
-    const bytes = Buffer.from(revisions.prefix)
-    const stopListening = feed.listen({ kind: 'prefix', bytes }, index => {
-      revisions.noteWrite(index)
-      this.#writes++
-    })
+  // The trial push is stored in a hidden key, so it is read again only after a hidden key has changed.
+  const readTrialIfChanged = cachedUntilChange(feed, async () => {
+    const index = await revisions.store.trialIndex(node.status().id)
+    if (index !== trialIndex) for (const listener of revisions.trialListeners) listener()
+    trialIndex = index
+  })
 
-    let lastError = ''
-    let isBusy = false
-    const step = async (): Promise<void> => {
-      if (isBusy || signal.aborted) return
-      isBusy = true
-      const error = await this.#step().then(() => '', messageOf)
-      if (error !== '' && error !== lastError && !signal.aborted) {
-        log.warn(
-          { error },
-          "cannot update the revisions of nginx's configuration, so their history may omit recent changes; the agent keeps trying",
-        )
-      }
-      lastError = error
-      isBusy = false
-    }
-
-    // `onBeat` calls the function at this interval.
-    const stopSteps = onBeat(INTERVAL_MS, () => void step())
-    for (const stop of [stopSteps, stopListening]) signal.addEventListener('abort', stop)
-  }
-
-  async #step(): Promise<void> {
-    const { revisions, node } = this.#options
+  const step = async (): Promise<void> => {
     const { role, ready } = node.status()
-    if (ready) await this.#readTrialIfChanged()
+    if (ready) await readTrialIfChanged()
     if (role !== 'leader' || !ready) return
-    const writes = this.#writes
-    if (writes !== this.#recordedWrites) await revisions.recordPlainWrites()
-    this.#recordedWrites = writes
+    const seen = writes
+    if (seen !== recordedWrites) await revisions.recordPlainWrites()
+    recordedWrites = seen
   }
 
-  /** Notifies the listeners if this node's trial push has begun or ended. */
-  async #readTrial(): Promise<void> {
-    const { revisions, node } = this.#options
-    const trialIndex = await revisions.store.trialIndex(node.status().id)
-    if (trialIndex !== this.#trialIndex) for (const listener of revisions.trialListeners) listener()
-    this.#trialIndex = trialIndex
+  const stepAndLog = async (): Promise<void> => {
+    const error = await step().then(() => '', messageOf)
+    const problem =
+      "cannot update the revisions of nginx's configuration, so their history may omit recent changes; the agent keeps trying"
+    if (error !== '' && error !== lastError && !stopping.aborted) logger.warn({ error }, problem)
+    lastError = error
   }
+  untilStopping(agent, onBeat(INTERVAL_MS, withoutOverlap(stepAndLog)), stopListening)
 }

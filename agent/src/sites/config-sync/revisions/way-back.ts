@@ -19,7 +19,6 @@ import {
   type UndoHandler,
   type UndoPlan,
 } from '../../changes/recording/restoring.ts'
-import { excludedAmong } from './exclusions.ts'
 import {
   changesBetween,
   diffFiles,
@@ -29,7 +28,7 @@ import {
   manifestOf,
   withEdits,
 } from './files.ts'
-import { mayChangeOwnFiles } from './own-files.ts'
+import { excludedAmong, mayChangeOwnFiles } from './own-files.ts'
 import { manifestAt, NGINX_FILE } from './recording.ts'
 import {
   DRAFT_DEFAULTS,
@@ -119,13 +118,8 @@ export class FilesInHistory implements UndoHandler {
       canary?.state === 'running'
         ? { ...canary, state: 'withdrawn', reason: `rollback by ${claimed}` }
         : null
-    const { operations, objects: changed } = await store.prepareCommit(
-      state,
-      draft,
-      edits,
-      withdrawn,
-    )
-    return { operations, objects: changed, left }
+    const prepared = await store.prepareCommit(state, draft, edits, withdrawn)
+    return { operations: prepared.operations, objects: prepared.objects, left }
   }
 
   /**

@@ -1,11 +1,13 @@
-/** Finds the certificates in the operator's `server` blocks that `nginx -t` accepts, but that clients refuse. */
+/** Finds mistakes that `nginx -t` accepts: certificates that clients refuse, and files that the workers cannot read. */
 
 import { X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
+import { directivesIn } from '../../../nginx/config/file-arguments.ts'
 import { parseServer, type Server } from '../../../nginx/config/server.ts'
-import { type Directive, inherited, named, unescaped } from '../../../nginx/config/syntax.ts'
+import { type Directive, inherited, named, shown, unescaped } from '../../../nginx/config/syntax.ts'
+import { readersOfFile } from '../companion/path-entry.ts'
 
 /** A mistake that `nginx -t` accepts. */
 export interface FileFault {
@@ -77,4 +79,37 @@ function faultsOf(server: Server, served: readonly Served[], now: number): FileF
     })
   }
   return faults
+}
+
+// Finds the files that nginx's workers must read but cannot. `nginx -t` runs as root, and does not open them.
+
+const READ_BY_WORKERS = /^auth_basic_user_file$|(?<!^init)_by_lua_file$/
+/** The master process reads these, unless a variable chooses the file. */
+const CERTIFICATE = /ssl_certificate(?:_key)?$/
+
+/**
+ * @param main the whole configuration, with the included files in place
+ * @param folder of nginx's main file
+ * @param pathsOf the existing files that a directive names
+ */
+export function findUnreadableFiles(
+  main: readonly Directive[],
+  folder: string,
+  pathsOf: (directive: Directive) => readonly string[],
+): FileFault[] {
+  if (named(main, 'user').some(({ args }) => args[0] === 'root')) return []
+  return directivesIn(main)
+    .filter(isReadByWorkers)
+    .flatMap(directive =>
+      pathsOf(directive)
+        .filter(path => readersOfFile(path, folder) === 'root')
+        .map(path => ({
+          text: `only root can read ${path}, so requests that need ${shown(directive)} in ${directive.file} fail. Let the group of nginx's workers read it`,
+          paths: [directive.file, path],
+        })),
+    )
+}
+
+function isReadByWorkers({ name, args: [file = ''] }: Directive): boolean {
+  return READ_BY_WORKERS.test(name) || (CERTIFICATE.test(name) && file.includes('$'))
 }
