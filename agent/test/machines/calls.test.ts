@@ -126,11 +126,11 @@ t.test(
 
 t.test('a route may have an effect while its waitUntil is pending', async t => {
   const { call } = callWith({})
-  t.equal(call.mayHaveEffect, false)
+  t.equal(call.state.mayHaveEffect, false)
   const kept = call.keep(Promise.resolve())
-  t.equal(call.mayHaveEffect, true)
+  t.equal(call.state.mayHaveEffect, true)
   await kept
-  t.equal(call.mayHaveEffect, false)
+  t.equal(call.state.mayHaveEffect, false)
 })
 
 t.test('a command that waits too long is dropped only until its route has responded', async t => {

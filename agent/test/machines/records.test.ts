@@ -71,9 +71,9 @@ t.test('the requests of a batch stay clean only if it is surely not stored', asy
   const { node, records, current } = await deployed(t)
   const failing = (kind: string) => ({ propose: async () => ({ kind, leader: null }) })
   for (const [what, log, expected] of [
-    ['no leader', failing('no-leader'), ['refused', 'none']],
-    ['unknown', failing('unknown'), ['unknown', 'written']],
-    ['stored', node, [2, 'written']],
+    ['no leader', failing('no-leader'), ['refused', false]],
+    ['unknown', failing('unknown'), ['unknown', true]],
+    ['stored', node, [2, true]],
     ['run on an older head', node, ['refused']],
   ] as const) {
     const effects: string[] = []

@@ -95,7 +95,7 @@ t.test('requests wait for a process, reach it in order, and get one answer', asy
   )
   scene.respond(read, OK, new Process())
   t.strictSame(read.answers, [], 'another process cannot answer')
-  scene.requests.begin([write.id])('written')
+  scene.requests.begin([write.id])(true)
   for (const each of [write, read, write]) scene.respond(each)
   t.strictSame([write, read].map(statusesOf), [[200], [200]])
   t.hasStrict(write.answers[0], { body: 'done', hasWritten: true })
@@ -159,12 +159,12 @@ t.test('when a process ends, no request that may have written runs again', async
     ['in its handler', own, [], 500],
     ['in its handler, killed from outside', { ...own, isFromOutside: true }, [], null],
     ['after a deployment', null, [], 500],
-    ['after a batch that was refused', {}, ['none'], null],
+    ['after a batch that was refused', {}, [false], null],
     ['during a batch', {}, [null], 504],
-    ['after a batch', {}, ['written'], 504],
-    ['after a batch, and one that was refused', {}, ['written', 'none'], 504],
-    ['in its handler, after a batch', own, ['written'], 504],
-    ['after a deployment and a batch', null, ['written'], 504],
+    ['after a batch', {}, [true], 504],
+    ['after a batch, and one that was refused', {}, [true, false], 504],
+    ['in its handler, after a batch', own, [true], 504],
+    ['after a deployment and a batch', null, [true], 504],
   ]) {
     const scene = new Scene()
     const asked = scene.add('write')

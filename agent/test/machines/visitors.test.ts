@@ -7,6 +7,7 @@ import {
 } from '../../src/machines/agent/entries/visitors/replies.ts'
 import { readVisit } from '../../src/machines/agent/entries/visitors/visit.ts'
 import { Visitors } from '../../src/machines/agent/entries/visitors/visitors.ts'
+import { receivedVerdict, sentVerdict } from '../../src/machines/agent/leader/leader-protocol.ts'
 import { sendsCommands } from '../../src/machines/agent/view.ts'
 import { VISITOR_LIMITS } from '../../src/machines/shared/visitor-limits.ts'
 import { notServingProblem, OUTCOME_PROBLEMS, problemReply } from '../../src/platform/http/reply.ts'
@@ -133,12 +134,27 @@ t.test('a write that may have been applied is repeated only with a key', async t
     [key, [unknown, { status: 401, verdict: 'refused' }], 504],
     [key, [unknown, { status: 421, verdict: 'answered' }], 504],
     [key, [unknown, { status: 503, verdict: 'answered' }], 503],
-    [{}, [{ status: 421, verdict: 'refused' }, done], 200],
+    [{}, [{ status: 421, verdict: 'not-leader' }, done], 200],
+    [{}, [{ status: 503, verdict: 'unavailable' }, done], 503],
     [{}, [{ status: 421, verdict: 'answered', body: problemReply(moved, null).body }, done], 421],
   ]) {
     const write = leaderWith(resolve => resolve(answers.shift()))
     t.equal((await write(headers)).status, status)
   }
+})
+
+t.test('between agents a refusal has the form of 1.8.0, and keeps its reason', async t => {
+  for (const [verdict, status, sent] of [
+    ['not-leader', 421, 'refused'],
+    ['unavailable', 503, 'refused'],
+    ['refused', 507, 'refused'],
+    ['answered', 421, 'answered'],
+    ['unfinished', 504, 'unfinished'],
+  ] as const) {
+    t.equal(sentVerdict(verdict), sent)
+    t.equal(receivedVerdict(sent, status), verdict)
+  }
+  t.equal(sentVerdict('moved'), 'refused')
 })
 
 t.test("only a voter at the floor or above sends a route's commands to the leader", async t => {

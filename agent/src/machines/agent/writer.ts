@@ -78,7 +78,7 @@ export class Writer {
       outcome = await this.#store(current, batch, partOf)
       return outcome
     } finally {
-      end(outcome === 'refused' ? 'none' : 'written')
+      end(outcome !== 'refused')
       this.#appends--
     }
   }

@@ -9,7 +9,7 @@ import type { PassedRequest } from '../shared/protocol.ts'
 import { realNow } from './real-clocks.ts'
 
 /** `rejected` says nothing about the handler's health: the request was bad, or the cluster has not served it. */
-export type Verdict = 'done' | 'rejected' | 'failed'
+export type CallOutcome = 'done' | 'rejected' | 'failed'
 
 /** The failures of a handler since its last success. */
 class Failures {
@@ -37,13 +37,13 @@ const routeNames = new WeakMap<object, ReadonlySet<string>>()
 export function countCall(
   handler: string,
   ms: number,
-  verdict: Verdict,
+  outcome: CallOutcome,
   callerId: CallerId | null,
 ): void {
   const tally = entryFor(tallies, handler, newTally)
   tally.seconds.observe(ms / 1000)
-  if (verdict === 'done' && failures.size > 0) failures.delete(handler)
-  if (verdict !== 'failed') return
+  if (outcome === 'done' && failures.size > 0) failures.delete(handler)
+  if (outcome !== 'failed') return
   tally.errors++
   if (
     callerId !== null &&
@@ -62,11 +62,11 @@ export async function countRoute(
   const response = await run()
   // A visitor chooses the path, and must not be able to invent a label.
   const name = namesOf(app).has(route.name) ? route.name : 'route'
-  countCall(name, realNow() - start, verdictOfStatus(response.status), callerIdOf(request))
+  countCall(name, realNow() - start, outcomeOfStatus(response.status), callerIdOf(request))
   return response
 }
 
-export function verdictOfStatus(status: number): Verdict {
+export function outcomeOfStatus(status: number): CallOutcome {
   if (status === 500) return 'failed'
   return status < 400 ? 'done' : 'rejected'
 }

@@ -17,21 +17,18 @@ import {
   outcomeOfRejection,
   UNFINISHED,
 } from '../shared/request-errors.ts'
-import type { Effect } from '../shared/request-state.ts'
 import { forVisitor } from '../shared/visitor-problems.ts'
 import { keptResultOf, type Seen } from './freshness.ts'
 import type { NotRun, Proposed, Queried } from './runner.ts'
 import { type Thrown, TOO_LONG } from './time-limit.ts'
 
-/** The stored result of an earlier attempt counts like a new one. */
-export function effectOf(outcome: Proposed, idempotency: CommandKey | null): Effect {
-  if (typeof outcome === 'string') return outcome === 'unknown' ? 'written' : 'none'
-  if ('thrown' in outcome) return 'none'
+/** Whether the command is stored, or its outcome is unknown. The stored result of an earlier attempt counts like a new one. */
+export function mayBeStored(outcome: Proposed, idempotency: CommandKey | null): boolean {
+  if (typeof outcome === 'string') return outcome === 'unknown'
+  if ('thrown' in outcome) return false
   const { value: result } = outcome
-  if (result.kind === 'done')
-    return idempotency?.isRecall && !result.value?.length ? 'none' : 'written'
-  if (isDropped(result)) return 'written'
-  return failureIn(result.code)?.status === UNFINISHED.status ? 'written' : 'none'
+  if (result.kind === 'done') return !idempotency?.isRecall || Boolean(result.value?.length)
+  return isDropped(result) || failureIn(result.code)?.status === UNFINISHED.status
 }
 
 export function outcomeOfCommand(

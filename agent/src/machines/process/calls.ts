@@ -34,7 +34,6 @@ import {
   isUpgraded,
   type PassedRequest,
   type ResponseHeaders,
-  type RouteStage,
 } from '../shared/protocol.ts'
 import {
   MOVED,
@@ -43,12 +42,13 @@ import {
   UNFINISHED,
   UNFINISHED_OUTCOME,
 } from '../shared/request-errors.ts'
+import { type HandBack, refusalWith, verdictOfProblem } from '../shared/request-state.ts'
 import { VISITOR_LIMITS } from '../shared/visitor-limits.ts'
 import type { CallContext } from './call-context.ts'
 import {
-  effectOf,
   failureOf,
   isKeyReused,
+  mayBeStored,
   outcomeOfCommand,
   seenIn,
   shownTo,
@@ -108,15 +108,11 @@ export class Call extends HostedRequest implements SendingRoute {
   /** This is set only for a route that could send its commands to the leader. */
   #sender: CommandSender | null = null
   #index: number
-  /** `none`: the request is one command or query. `returned`: its body may still be streamed. */
-  #routeStage: 'none' | 'running' | 'returned' = 'none'
-  /** The response is complete, or its client has left. That may happen before the route returns. */
-  #hasResponseEnded = false
+
   #hasProposedHere = false
   /** The commands have names, as those of a machine with a database do. */
   #hasNames = false
-  /** The response has begun before any command was known to be stored, or had an unknown outcome. */
-  #hasRespondedFirst = false
+
   /** No leader has answered the last barrier that a query has waited for. */
   #hasMissedBarrier = false
 
@@ -130,7 +126,10 @@ export class Call extends HostedRequest implements SendingRoute {
       request: request.id,
     }
     this.urlToken = new UrlToken(request.search, Boolean(request.caller?.site))
-    this.queries = new UnconfirmedQueries(context.agent.ownBatches, () => this.#hasRespondedFirst)
+    this.queries = new UnconfirmedQueries(
+      context.agent.ownBatches,
+      () => this.state.hasRespondedFirst,
+    )
     this.waitsUntil = endOfWait(request)
     this.#callerId = callerIdOf(request)
     this.sequence = context.agent.view.sequence
@@ -142,7 +141,7 @@ export class Call extends HostedRequest implements SendingRoute {
   }
 
   get isInRoute(): boolean {
-    return this.#routeStage !== 'none'
+    return this.state.route !== 'none'
   }
 
   /** The request is one command, which has been proposed. */
@@ -160,26 +159,19 @@ export class Call extends HostedRequest implements SendingRoute {
     this.#isAuthenticated = true
   }
 
-  get stage(): RouteStage {
-    const { phase, hasWritten } = this.state
-    if (phase === 'responded') return 'returned'
-    if (!hasWritten) return 'unwritten'
-    return this.#routeStage === 'running' ? 'written' : 'returned'
-  }
-
   /** Call it before the author's route runs. @param hasNames false for a machine in memory */
   beginRoute(hasNames = true): void {
     const { view } = this.#context.agent
     this.#hasNames = hasNames
     this.keys?.allowSkipping()
-    this.#routeStage = 'running'
+    this.state.route = 'running'
     if (view.sendsCommands && !this.request.route)
       this.#sender = new CommandSender(this.#context, this)
   }
 
   /** Call it when the response of the author's route is complete, or its client has left. */
   endRoute(): void {
-    this.#hasResponseEnded = true
+    this.state.hasResponseEnded = true
     this.#noteIfOver()
   }
 
@@ -205,7 +197,7 @@ export class Call extends HostedRequest implements SendingRoute {
 
   holdDeployment(): void {
     // A list of commands from another node is not added: the agent counts its route, in `View.openRoutes`.
-    const isOpen = this.#routeStage === 'running' || this.#hasLateWork
+    const isOpen = this.state.route === 'running' || this.#hasLateWork
     if (isOpen && !this.request.route) this.#context.openRoutes.add(this)
   }
 
@@ -215,9 +207,9 @@ export class Call extends HostedRequest implements SendingRoute {
   }
 
   override conclude(status: number, headers?: Headers): Problem | null {
-    if (this.isInRoute) this.#routeStage = 'returned'
+    if (this.state.route === 'running') this.state.route = 'returned'
     this.#context.openRoutes.delete(this)
-    this.#sender?.noteProgress('returned')
+    this.#sender?.reportEnd()
     this.#noteIfOver()
     const instead = super.conclude(status, headers)
     if (this.#hasLateWork && !this.#leaveForLateWork()) this.holdDeployment()
@@ -226,12 +218,12 @@ export class Call extends HostedRequest implements SendingRoute {
 
   override keep(work: Promise<unknown>): Promise<void> {
     const kept = super.keep(work)
-    if (this.#routeStage === 'returned') this.holdDeployment()
+    if (this.state.hasReturned) this.holdDeployment()
     return kept.then(() => this.#noteIfOver())
   }
 
   protected override noteIdle(): void {
-    if (this.#routeStage === 'returned') this.#context.openRoutes.delete(this)
+    if (this.state.hasReturned) this.#context.openRoutes.delete(this)
   }
 
   /** Resolves when the code of this request may go on. */
@@ -245,7 +237,7 @@ export class Call extends HostedRequest implements SendingRoute {
 
   /** Ends the request without a response, because its client has left. */
   abandon(): void {
-    if (this.state.finish('abandoned')) this.#context.send({ id: this.request.id, kind: 'gone' })
+    if (this.state.finish('gone')) this.#context.send({ id: this.request.id, kind: 'gone' })
   }
 
   /** Lets a clean request begin again on this node. */
@@ -256,19 +248,19 @@ export class Call extends HostedRequest implements SendingRoute {
   /** A machine may keep the rejected promise for good. So the request leaves this process if it can, and begins again here only once. */
   protected override restart(): boolean {
     const { id, leader } = this.#context.agent.view.node
-    if (this.state.phase === 'handed-back' || (leader !== id && this.moveToLeader())) return true
+    if (this.state.isHandedBack || (leader !== id && this.moveToLeader())) return true
     return !this.request.hasBegunAgain && this.beginAgain()
   }
 
   /** The agent cannot deliver the response. @returns whether the client may hear that nothing was changed */
   withdraw(): boolean {
-    return this.isUntouched && this.state.refuse(UNFINISHED_OUTCOME)
+    return this.state.refuse(UNFINISHED_OUTCOME)
   }
 
   /** Responds with an error of raft-nginx. */
   refuse(problem: Problem): void {
     const isTrue = problem.status !== UNFINISHED.status && this.withdraw()
-    this.verdict = isTrue ? 'refused' : 'answered'
+    this.state.verdict = isTrue ? refusalWith(problem.status) : 'answered'
     const { status, headers, body } = problemReply(problem, this.#context.agent.view.node)
     this.respond(status, inLowerCase(headers), body)
   }
@@ -291,8 +283,8 @@ export class Call extends HostedRequest implements SendingRoute {
       this.respond(refusal.status, { 'content-type': 'application/problem+json' }, refusal.body)
       return
     }
-    if (!this.state.finish('responded')) return
-    this.#hasRespondedFirst = !this.state.hasWritten
+    if (!this.state.finish('response')) return
+
     this.isStreamed = body === null
     const { id } = this.request
     const isWatched = watched !== null
@@ -303,8 +295,8 @@ export class Call extends HostedRequest implements SendingRoute {
       headers,
       body: bytes,
       index: this.#index,
-      verdict: this.verdict,
-      hasWritten: this.mayHaveEffect,
+      verdict: this.state.verdict,
+      hasWritten: this.state.mayHaveEffect,
       isWatched,
       heldBytes: firstBytes + this.request.body.length,
       ...(stored && { stored }),
@@ -356,7 +348,8 @@ export class Call extends HostedRequest implements SendingRoute {
 
   /** The route may call a command although it has returned. */
   get #hasLateWork(): boolean {
-    return this.isInRoute && this.isBusy && this.request.mayWrite && this.state.closedWith === null
+    const { isBusy, closedWith } = this.state
+    return this.isInRoute && isBusy && this.request.mayWrite && closedWith === null
   }
 
   /** Hands a clean request back before its response, if its later commands would be lost here. @returns whether it has */
@@ -387,8 +380,10 @@ export class Call extends HostedRequest implements SendingRoute {
   }
 
   #noteIfOver(): void {
-    if (this.#routeStage === 'returned' && this.#hasResponseEnded && this.lateWork === 0)
-      this.#sender?.noteProgress('over')
+    const { state } = this
+    if (!state.hasReturned || !state.hasResponseEnded || state.lateWork > 0) return
+    state.route = 'over'
+    if (this.#sender?.isRemembered) this.#sender.reportEnd()
   }
 
   /** Returns null if the commands of this request cannot go to the leader while the request stays here. */
@@ -417,13 +412,16 @@ export class Call extends HostedRequest implements SendingRoute {
     return this.moveToLeader() || (this.#sender !== null && this.#handBack('not-leader'))
   }
 
-  /** Leaves the request to another process. `PassedResponse` explains the kinds. @returns whether this run of it has ended */
-  #handBack(kind: 'again' | 'not-leader'): boolean {
+  /** Leaves the request to another process.  @returns whether this run of it has ended */
+  #handBack(kind: HandBack): boolean {
     const { state } = this
-    if (state.phase === 'handed-back') return true
+    if (state.isHandedBack) return true
     // Nobody waits for another run.
-    if (state.phase === 'abandoned') return state.refuse(MOVED)
-    if (!state.handBack(MOVED)) return false
+    if (state.ending === 'gone') {
+      if (state.isClean) state.close(MOVED)
+      return state.isClean
+    }
+    if (!state.handBack(kind, MOVED)) return false
     this.#context.openRoutes.delete(this)
     this.#context.send({ id: this.request.id, kind })
     // Nothing more of this response may reach the agent, which uses the request's id again.
@@ -438,7 +436,7 @@ export class Call extends HostedRequest implements SendingRoute {
 
   /** Once a route has written or responded, its client could not repeat a refused call. */
   get #mustFinish(): boolean {
-    return this.isInRoute && (this.#isContinuation || this.state.phase === 'responded')
+    return this.isInRoute && (this.#isContinuation || this.state.ending === 'response')
   }
 
   /** An earlier command of the route is stored, or may be. */
@@ -485,7 +483,7 @@ export class Call extends HostedRequest implements SendingRoute {
       isContinuation: this.#isContinuation,
       // During a deployment, upgraded voters send only the lists that it waits for.
       isLast: () =>
-        this.#routeStage !== 'running' ||
+        this.state.route !== 'running' ||
         (!!this.request.route && isUpgraded(this.#context.agent.view)),
       mayFollow: head => this.queries.areCurrent(head),
     }
@@ -509,7 +507,7 @@ export class Call extends HostedRequest implements SendingRoute {
       idempotency && (await this.#context.runner.recall({ idempotency, caller: () => this.caller }))
     if (found === null || found === 'refused') return { problem: shownTo(this.request, full) }
     if (this.#unbindsKey(found, command)) return this.#recall(full, command)
-    if (effectOf(found, idempotency) === 'written') this.state.noteWrite()
+    if (mayBeStored(found, idempotency)) this.state.noteWrite()
     return this.#outcomeOf(found)
   }
 
@@ -529,10 +527,10 @@ export class Call extends HostedRequest implements SendingRoute {
     const closed = this.state.begin()
     if (closed !== null) return closed
     const outcome = await this.#context.runner.propose(proposal)
-    const effect = effectOf(outcome, proposal.idempotency)
-    this.state.end(effect)
+    const hasWritten = mayBeStored(outcome, proposal.idempotency)
+    this.state.end(hasWritten)
     this.queries.dropConfirmed()
-    if (effect === 'written') this.holdDeployment()
+    if (hasWritten) this.holdDeployment()
     // The route may have responded, or stored another command, while this one waited.
     const mayWaitOn = this.#mustFinish && Number.isFinite(proposal.waitsUntil)
     if (outcome !== 'dropped' || !mayWaitOn) return outcome
@@ -549,9 +547,9 @@ export class Call extends HostedRequest implements SendingRoute {
 
   async #query(bytes: Uint8Array, isEarly: boolean): Promise<Outcome> {
     const { agent, barriers } = this.#context
-    const { phase, closedWith } = this.state
+    const { ending, closedWith } = this.state
     const mayDecideWrite =
-      this.isInRoute && closedWith === null && !(isEarly && phase === 'responded')
+      this.isInRoute && closedWith === null && !(isEarly && ending === 'response')
     // After its first command a request may be unable to move, and a check would fail on any busy row.
     const needsBarrier = mayDecideWrite && !isEarly
     const waits = needsBarrier && !agent.view.mayRun && this.#allowedSender() !== null
@@ -595,11 +593,12 @@ export class Call extends HostedRequest implements SendingRoute {
 
   #refused(problem: Problem, command: OwnCommand): Outcome | Promise<Outcome> {
     const sender = this.#allowedSender()
-    const { phase, hasWritten } = this.state
-    if (problem.status !== 421) {
+    const { ending, hasWritten, lateWork } = this.state
+    const reason = verdictOfProblem(problem)
+    if (reason !== 'not-leader') {
       // No client would repeat a command after the response, or one in `waitUntil`. The agent does that for one that is sent.
-      const isPassing = problem.status === 503
-      const mayBeLate = phase === 'responded' || (hasWritten && this.lateWork > 0)
+      const isPassing = reason === 'unavailable'
+      const mayBeLate = ending === 'response' || (hasWritten && lateWork > 0)
       if (isPassing && sender && mayBeLate) return this.#sendOwn(sender, command)
       const isDeferred = isPassing && this.mayDefer && hasWritten
       return { problem: shownTo(this.request, problem), isDeferred }
@@ -612,7 +611,7 @@ export class Call extends HostedRequest implements SendingRoute {
     const handBack = (): boolean => {
       // If the route caught this error instead, the command would be lost.
       if (this.#leaveToLeader()) return true
-      const isLate = this.#routeStage !== 'running' && this.isInRoute && !this.state.hasWritten
+      const isLate = this.state.hasReturned && !this.state.hasWritten
       if (isLate) this.#context.agent.findings.hasLateCommand = true
       return false
     }

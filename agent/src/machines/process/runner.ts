@@ -19,7 +19,7 @@ import { Batching } from '../../store/node/batching.ts'
 import type { CallerId } from '../shared/caller-id.ts'
 import type { Handler } from '../shared/handler-note.ts'
 import type { Appended, NewBatch, View } from '../shared/protocol.ts'
-import { countCall, type Verdict } from './call-counts.ts'
+import { type CallOutcome, countCall } from './call-counts.ts'
 import type {
   Command,
   KeyedCommand,
@@ -443,10 +443,10 @@ function proposedOf(outcome: Result | Thrown, index: Appended): Proposed {
 /** Counts a command or query for the metrics. Those that a timer or an action calls count as a part of its own call. */
 function countWork({ handler, callerId, ms }: Work, outcome: Proposed | Queried): void {
   if (handler === undefined || handler.timer || typeof outcome === 'string') return
-  countCall(handler.name, ms, verdictOf(outcome), callerId)
+  countCall(handler.name, ms, callOutcomeOf(outcome), callerId)
 }
 
-function verdictOf(outcome: Exclude<Proposed | Queried, string>): Verdict {
+function callOutcomeOf(outcome: Exclude<Proposed | Queried, string>): CallOutcome {
   if ('thrown' in outcome) return outcome.thrown instanceof Rejection ? 'rejected' : 'failed'
   return 'kind' in outcome.value && outcome.value.kind === 'rejected' ? 'rejected' : 'done'
 }

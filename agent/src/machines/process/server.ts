@@ -13,7 +13,7 @@ import { asRefusal, decideAccess, isAccessCheck } from './access-verdict.ts'
 import type { AgentLink } from './agent-link.ts'
 import { Barriers } from './barriers.ts'
 import type { CallContext } from './call-context.ts'
-import { countCall, verdictOfStatus } from './call-counts.ts'
+import { countCall, outcomeOfStatus } from './call-counts.ts'
 import { authenticated, NOTHING_PUBLIC } from './caller.ts'
 import { Call, inLowerCase } from './calls.ts'
 import { serveFetch } from './fetch-routes.ts'
@@ -223,8 +223,8 @@ export class Server implements CallContext {
       const handler = { name: 'function authenticate', request: call.request.id }
       const start = realNow()
       const caller = await runTraced(handler, () => authenticated(authenticate, call))
-      const verdict = 'code' in caller ? verdictOfStatus(caller.status) : 'done'
-      countCall(handler.name, realNow() - start, verdict, callerIdOf(call.request))
+      const outcome = 'code' in caller ? outcomeOfStatus(caller.status) : 'done'
+      countCall(handler.name, realNow() - start, outcome, callerIdOf(call.request))
       if (!('code' in caller)) call.caller = caller
       else if (this.receiver.copyOfAuth(call) === null) return refuseCaller(call, caller)
       // If `authenticate` has awaited I/O, the request's first step has ended, and the route must wait for its next turn.

@@ -21,8 +21,6 @@ import type { NamedCommand } from '../../sdk/machine/database/inner-calls.ts'
 import { CLAIM_HEADER } from '../../types/machine-requests.ts'
 import {
   afterChange,
-  CLAIMS,
-  type Claim,
   claimOf,
   DROPPED_OUTCOME,
   KEY_REUSED,
@@ -32,7 +30,7 @@ import {
   UNFINISHED,
   UNFINISHED_OUTCOME,
 } from './request-errors.ts'
-import { RequestState, type Verdict } from './request-state.ts'
+import { RequestState, VERDICTS, type Verdict } from './request-state.ts'
 
 /** After so many of these errors, a route's calls stay pending. A loop that tries again after any error would never end otherwise. */
 const MOVED_ERRORS_MAX = 100
@@ -45,21 +43,19 @@ const LATE_421 =
 
 export abstract class HostedRequest {
   readonly state: RequestState<NoValue> = new RequestState()
-  verdict: Verdict = 'answered'
+
   /** The error of the last command or query that has failed, until the route begins another. */
   lastError: Unserved | null = null
   /** This is null if the request has no `Idempotency-Key`. */
   keys: CommandKeys | null
   /** If `conclude` has set this, the response must wait for it. */
   responseDelay: Promise<unknown> | null = null
-  /** How many promises that the route has passed to `waitUntil` are pending. */
-  protected lateWork = 0
+
   #lastFailure: NoValue | null = null
   /** A `REQUEST_MOVED` has reached the app's error handler. Through a shared promise, it may be that of another request. */
   #hasMetMoved = false
   #first: Promise<Outcome> | null = null
-  /** The commands that the route has called, and that have no outcome yet. Some may not have left for the log. */
-  #pending = 0
+
   #movedErrors = 0
   /** Errors that wait for the pending commands. */
   readonly #waiting: (() => void)[] = []
@@ -93,23 +89,8 @@ export abstract class HostedRequest {
     return new Promise(resolve => this.#waiting.push(resolve))
   }
 
-  /** Is called when `isBusy` has become false. */
+  /** Is called when `state.isBusy` has become false. */
   protected noteIdle(): void {}
-
-  /** A command has no outcome yet, or work that the route has passed to `waitUntil` goes on. */
-  protected get isBusy(): boolean {
-    return this.#pending > 0 || this.lateWork > 0
-  }
-
-  /** The request is clean, and the route waits for no command. Only then may an error say that nothing was changed. */
-  get isUntouched(): boolean {
-    return this.state.isClean && this.#pending === 0
-  }
-
-  /** A command of the request is stored, or may be, or may still come from what the route has passed to `waitUntil`. */
-  get mayHaveEffect(): boolean {
-    return !this.isUntouched || (this.lateWork > 0 && this.state.closedWith === null)
-  }
 
   /** Implements `MachineHost.propose`. */
   async propose(
@@ -172,14 +153,14 @@ export abstract class HostedRequest {
 
   /** Counts what a route has passed to `waitUntil`. No client sees its error, so even a rejection is reported to the operator. */
   async keep(work: Promise<unknown>): Promise<void> {
-    this.lateWork++
+    this.state.lateWork++
     try {
       await work
     } catch (thrown) {
       if (!isMoved(thrown)) this.routeFailed(thrown)
     } finally {
-      this.lateWork--
-      if (!this.isBusy) this.noteIdle()
+      this.state.lateWork--
+      if (!this.state.isBusy) this.noteIdle()
     }
   }
 
@@ -199,8 +180,8 @@ export abstract class HostedRequest {
     if (claim === 'unfinished') return this.#leaveUnfinished(null)
     // nginx and browsers judge by the status alone, so even an author's 421 needs a clean request.
     if (claim === null && status !== 421) return null
-    if (this.#pending === 0 && this.state.refuse(UNFINISHED_OUTCOME)) {
-      if (claim !== null) this.verdict = 'refused'
+    if (this.state.refuse(UNFINISHED_OUTCOME)) {
+      if (claim !== null) this.state.verdict = claim
       return null
     }
     return claim === null
@@ -210,32 +191,32 @@ export abstract class HostedRequest {
 
   #leaveUnfinished(instead: Problem | null): Problem | null {
     // After a stored failure, each repetition would end in the same way.
-    if (!this.keys?.areFailuresStored) this.verdict = 'unfinished'
+    if (!this.keys?.areFailuresStored) this.state.verdict = 'unfinished'
     return instead
   }
 
   /** A response is ours if one of our errors has made it, or if it has the status of the error that the route has just got. */
-  #claimOf(status: number, headers?: Headers): Claim | null {
+  #claimOf(status: number, headers?: Headers): Verdict | null {
     const marked = headers?.get(CLAIM_HEADER)
     if (marked) headers?.delete(CLAIM_HEADER)
     if (this.#hasMetMoved && status >= 500) return 'moved'
-    const claim = marked && CLAIMS.find(each => marked === claimText(each, status))
+    const claim = marked && VERDICTS.find(each => marked === claimText(each, status))
     if (claim) return claim
     if (this.#lastFailure === null || this.lastError?.status !== status) return null
-    return claimOf(this.#problemOf(this.#lastFailure), this.isUntouched)
+    return claimOf(this.#problemOf(this.#lastFailure), this.state.isUntouched)
   }
 
   async #run(run: () => Promise<Outcome>, idempotency: CommandKey | null): Promise<Outcome> {
     this.lastError = null
-    this.#pending++
+    this.state.pending++
     try {
       // The first command finds out whether the key belongs to another request.
       if (idempotency !== null && this.#first !== null) await this.#first
       const outcome = this.state.closedWith ?? (await run())
       return this.keys === null ? outcome : this.#withKey(outcome, idempotency)
     } finally {
-      if (--this.#pending === 0) for (const goOn of this.#waiting.splice(0)) goOn()
-      if (!this.isBusy) this.noteIdle()
+      if (--this.state.pending === 0) for (const goOn of this.#waiting.splice(0)) goOn()
+      if (!this.state.isBusy) this.noteIdle()
     }
   }
 
@@ -269,7 +250,7 @@ export abstract class HostedRequest {
 
   /** Throws the failure into the route. It first waits for the route's other commands, which decide whether the request is clean. */
   async #fail(cause: NoValue): Promise<never> {
-    while (this.#pending > 0) await this.nextPause()
+    while (this.state.pending > 0) await this.nextPause()
     const failure = cause.handBack?.() ? MOVED : cause
     if (failure === MOVED && ++this.#movedErrors > MOVED_ERRORS_MAX) return new Promise(() => {})
     this.#lastFailure = failure
@@ -281,19 +262,19 @@ export abstract class HostedRequest {
 
   /** A route may write between catching an error and throwing it again, so this is decided as late as possible. */
   #problemOf(failure: NoValue): Problem {
-    return this.isUntouched || failure === MOVED ? failure.problem : afterChange(failure)
+    return this.state.isUntouched || failure === MOVED ? failure.problem : afterChange(failure)
   }
 
   #marked(failure: NoValue): Response {
     const problem = this.#problemOf(failure)
     const reply = problemReply(problem, this.node)
-    const claim = claimOf(problem, this.isUntouched)
+    const claim = claimOf(problem, this.state.isUntouched)
     if (claim !== null) reply.headers[CLAIM_HEADER] = claimText(claim, problem.status)
     return toResponse(reply)
   }
 }
 
-function claimText(claim: Claim, status: number): string {
+function claimText(claim: Verdict, status: number): string {
   return `${CLAIM_PREFIX} ${claim} ${status}`
 }
 

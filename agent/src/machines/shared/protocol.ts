@@ -13,7 +13,7 @@ import type { MachineError, TimerSummary } from '../../types/machines.ts'
 import type { CallCounts } from './call-counts.ts'
 import type { DatabaseCalls, DatabaseChange, DatabaseView } from './database-protocol.ts'
 import type { Handler } from './handler-note.ts'
-import type { Verdict } from './request-state.ts'
+import type { Ending, RouteStage, Verdict } from './request-state.ts'
 
 /** What the agent has applied. It is the preface of each of the agent's messages. */
 export interface View {
@@ -95,15 +95,6 @@ export interface SentRoute {
   readonly stage: RouteStage
 }
 
-/**
- * How far a route has come.
- *
- *     unwritten   It has changed nothing, so its request may still move to the leader, or be refused and repeated.
- *     written     A command of it is stored, or may be. A deployment waits until the route returns.
- *     returned    It has given its response. It may still call commands, from a stream or from `waitUntil`.
- */
-export type RouteStage = 'unwritten' | 'written' | 'returned'
-
 /** Whether the request has commands of a route that has written or returned. Those must not wait behind others. */
 export function continuesRoute({ route }: Pick<PassedRequest, 'route'>): boolean {
   return route !== undefined && route.stage !== 'unwritten'
@@ -164,11 +155,7 @@ export type PassedResponse =
       /** What the process keeps in memory while the body is streamed: the first chunk, and the request's body. */
       readonly heldBytes?: number
     }
-  /**
-   * The process hands the request back without a response. `again`: it needs another process of this node. `not-leader`: it needs
-   * the leader. In both cases it has changed nothing. `gone`: its client has left.
-   */
-  | { readonly id: number; readonly kind: 'again' | 'not-leader' | 'gone' }
+  | { readonly id: number; readonly kind: Exclude<Ending, 'response'> }
 
 /** The changed result of a watched query. */
 export interface NewResult {

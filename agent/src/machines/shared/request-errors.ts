@@ -1,4 +1,5 @@
 /** The errors that a route gets from its commands and queries, and what each claims about its request. No I/O. */
+
 import {
   OUTCOME_PROBLEMS,
   type Problem,
@@ -8,6 +9,7 @@ import {
 import { KEY_REUSED_DETAIL } from '../../sdk/machine/contract/command-keys.ts'
 import { RESULT_DROPPED } from '../../sdk/machine/contract/rejection.ts'
 import { type Failure, STORED_FAILURE_DETAIL } from '../../sdk/machine/contract/stored-failure.ts'
+import { refusalWith, type Verdict } from './request-state.ts'
 
 /** Why a command or query has no value. */
 export interface NoValue {
@@ -72,14 +74,10 @@ export function outcomeOfFailure({ status, code }: Failure): NoValue {
   return { problem, isRejection: !retryable }
 }
 
-/** `refused` and `unfinished` are verdicts. `moved` says that the request has begun again. */
-export const CLAIMS = ['moved', 'refused', 'unfinished'] as const
-export type Claim = (typeof CLAIMS)[number]
-
-/** Returns null if the error concerns only its own call. */
-export function claimOf(problem: Problem, isClean: boolean): Claim | null {
+/** The verdict that an error claims for its request. Returns null if the error concerns only its own call. */
+export function claimOf(problem: Problem, isClean: boolean): Verdict | null {
   if (problem === MOVED.problem) return 'moved'
-  if (isClean && (problem.retryable || problem.status === 507)) return 'refused'
+  if (isClean && (problem.retryable || problem.status === 507)) return refusalWith(problem.status)
   return problem.status === UNFINISHED.status ? 'unfinished' : null
 }
 

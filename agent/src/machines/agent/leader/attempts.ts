@@ -2,10 +2,10 @@
  * The one loop that repeats a request for a state machine, or a list of a route's commands. It has no I/O of its own, and reads only the
  * verdict of each attempt:
  *
- *     answered     the loop ends
- *     refused      it repeats the request if the node was not the leader. A route that cannot be repeated by its client also
- *                  gets through other passing refusals
- *     unfinished   it repeats the request if that has an `Idempotency-Key`
+ *     not-leader    it repeats the request
+ *     unavailable   it repeats the commands of a route that has written or responded, since no client could
+ *     unfinished    it repeats the request if that has an `Idempotency-Key`
+ *     all others    the loop ends
  *
  * What must never happen (rule F3): a request without a key is repeated after it may have run; or, after such an attempt, the
  * client hears that nothing was changed.
@@ -13,9 +13,13 @@
 
 import type { Clock } from '../../../lib/os/clock.ts'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../platform/http/reply.ts'
-import { OTHER_VERSION } from '../../shared/client-problems.ts'
 import { continuesRoute, type NewRequest } from '../../shared/protocol.ts'
-import { RequestState, type Verdict, verdictOfProblem } from '../../shared/request-state.ts'
+import {
+  isRefused,
+  RequestState,
+  type Verdict,
+  verdictOfProblem,
+} from '../../shared/request-state.ts'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 
 const PAUSE_MS = 50
@@ -55,7 +59,7 @@ export async function untilDecided<Response extends Judged>(
   const isWanted = (): boolean => clock.now() < end && attempts.isWanted()
   let answer = await attempts.attempt(isWanted)
   // A slow route may have run for long before its node lost the leadership. Its wait for the next leader begins only now.
-  if (answer.status === 421) end = clock.now() + waitMs
+  if (verdictOf(answer) === 'not-leader') end = clock.now() + waitMs
   while (mayRepeat(request, answer)) {
     if (verdictOf(answer) === 'unfinished') state.noteWrite()
     drop(answer)
@@ -71,7 +75,8 @@ export async function untilDecided<Response extends Judged>(
 export function afterDoubt<Response extends Judged>(
   answer: Response | Problem,
 ): Response | Problem {
-  if (verdictOf(answer) !== 'refused' && answer.status !== 421)
+  // nginx and browsers repeat a request after any 421, also after an author's own.
+  if (!isRefused(verdictOf(answer)) && answer.status !== 421)
     return 'code' in answer ? answer : { ...answer, hasWritten: true, isInDoubt: true }
   drop(answer)
   return OUTCOME_PROBLEMS.unknown
@@ -83,10 +88,8 @@ function verdictOf(answer: Judged | Problem): Verdict {
 
 function mayRepeat(request: Attempts<Judged>['request'], answer: Judged | Problem): boolean {
   const verdict = verdictOf(answer)
-  if (verdict !== 'refused') return verdict === 'unfinished' && request.idempotencyKey !== null
-  if (answer.status === 421) return true
-  const isOtherVersion = 'code' in answer && answer.code === OTHER_VERSION.code
-  return continuesRoute(request) && answer.status === 503 && !isOtherVersion
+  if (verdict === 'unfinished') return request.idempotencyKey !== null
+  return verdict === 'not-leader' || (verdict === 'unavailable' && continuesRoute(request))
 }
 
 function drop(answer: Judged | Problem): void {

@@ -2,6 +2,7 @@
  * Sends requests to the leader together, since an HTTP request between agents costs several times as much as a command.
  * Their answers come back as each is ready, so a slow one holds up no other.
  */
+
 import type { IncomingMessage } from 'node:http'
 import { createInterface } from 'node:readline'
 import { finished } from 'node:stream/promises'
@@ -18,6 +19,7 @@ import {
   BATCH_REQUESTS_MAX,
   type BatchAnswer,
   type EndedRoute,
+  receivedVerdict,
 } from './leader-protocol.ts'
 import { type Forwarded, headOf, ParkedFetcher, postToLeader, type Uploader } from './to-leader.ts'
 
@@ -120,7 +122,10 @@ export class LeaderBatches {
       if (unanswered.delete(answer.at)) this.#underWay -= weight
       if ('parked' in answer) item?.settle(this.#parked.fetch(api, to, item, answer))
       else if ('problem' in answer) item?.settle(answer.problem)
-      else item?.settle({ id: 0, kind: 'response', stream: null, ...answer })
+      else {
+        const verdict = receivedVerdict(answer.verdict, answer.status)
+        item?.settle({ id: 0, kind: 'response', stream: null, ...answer, verdict })
+      }
     }
     let isRefused = false
     const failure = await postToLeader(api, to, {

@@ -7,10 +7,11 @@
  *     { parked }   Fetches a response that was too long for a batch, or is a stream.
  *     { drain }    Goes the other way, from the leader to a voter: see drain.ts. The response is a number of routes.
  */
+
 import { z } from 'zod'
 import type { Problem } from '../../../platform/http/reply.ts'
 import type { ResponseHeaders } from '../../shared/protocol.ts'
-import type { Verdict } from '../../shared/request-state.ts'
+import { refusalWith, type Verdict } from '../../shared/request-state.ts'
 import { requestHead, routeStage } from '../requests/request-head.ts'
 
 export const LEADER_PATH = '/v1/cluster/machine-requests'
@@ -58,7 +59,7 @@ export type EndedRoute = z.output<typeof endedRoute>
 /** `at` is the place of its request in the batch. */
 export type BatchAnswer = { readonly at: number } & (
   | { readonly problem: Problem }
-  | { readonly parked: string; readonly verdict: Verdict }
+  | { readonly parked: string; readonly verdict: SentVerdict }
   | {
       readonly status: number
       readonly headers: ResponseHeaders
@@ -66,6 +67,17 @@ export type BatchAnswer = { readonly at: number } & (
       readonly body: string
       readonly index: number
       readonly hasWritten: boolean
-      readonly verdict: Verdict
+      readonly verdict: SentVerdict
     }
 )
+
+/** An agent of 1.8.0 knows no reasons of refusals. So between agents, the status of the response stands for the reason. */
+type SentVerdict = 'answered' | 'unfinished' | 'refused'
+
+export function sentVerdict(verdict: Verdict): SentVerdict {
+  return verdict === 'answered' || verdict === 'unfinished' ? verdict : 'refused'
+}
+
+export function receivedVerdict(verdict: SentVerdict, status: number): Verdict {
+  return verdict === 'refused' ? refusalWith(status) : verdict
+}

@@ -1,4 +1,5 @@
 /** Takes the requests that other agents send with `batches.ts`. They are never passed on again. */
+
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { finished } from 'node:stream'
 import type { z } from 'zod'
@@ -32,6 +33,7 @@ import {
   type ForwardedHead,
   firstLine,
   LEADER_PATH,
+  sentVerdict,
   UPLOAD_HEADER,
 } from './leader-protocol.ts'
 import { Parked } from './parked.ts'
@@ -180,7 +182,8 @@ function batchAnswerOf(
   park: (response: Exclude<Answer, Problem>) => string | null,
 ): BatchAnswer {
   if ('code' in answer) return { at, problem: answer }
-  const { status, headers, body, index, hasWritten, verdict } = answer
+  const { status, headers, body, index, hasWritten } = answer
+  const verdict = sentVerdict(answer.verdict)
   if (body !== null && body.length <= BATCHED_BYTES_MAX)
     return { at, status, headers, body, index, hasWritten, verdict }
   const parked = park(answer)

@@ -42,8 +42,7 @@ export class RouteCommands implements ToLeader {
     const answer = await visitors.askLeader(api, machine, pending, attempt =>
       visitors.withinShare(name, pending, attempt),
     )
-    const mayHaveRun = 'code' in answer ? verdictOfProblem(answer) !== 'refused' : answer.hasWritten
-    end(mayHaveRun ? 'written' : 'none')
+    end('code' in answer ? verdictOfProblem(answer) === 'unfinished' : answer.hasWritten)
     if ('code' in answer) return answer
     machine.requests.noteLeadersIndex(id, answer.index)
     return contentOf(answer).catch(() => OUTCOME_PROBLEMS.unknown)

@@ -14,12 +14,17 @@ import type { Api } from '../../../platform/http/exchange.ts'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../platform/http/reply.ts'
 import { HOP_BY_HOP } from '../../../server/http/hop-by-hop.ts'
 import type { NewRequest, ResponseHeaders } from '../../shared/protocol.ts'
-import type { Verdict } from '../../shared/request-state.ts'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import { type Holder, holdWhileOpen, Shares } from '../admission/shares.ts'
 import type { Answer, Client } from '../requests/requests.ts'
 import { headerOf } from '../requests/streams/event-source.ts'
-import { ANSWER_HEADER, type BatchAnswer, LEADER_PATH, UPLOAD_HEADER } from './leader-protocol.ts'
+import {
+  ANSWER_HEADER,
+  type BatchAnswer,
+  LEADER_PATH,
+  receivedVerdict,
+  UPLOAD_HEADER,
+} from './leader-protocol.ts'
 
 /** A longer response is streamed. */
 const COLLECTED_BYTES_MAX = 2 ** 20
@@ -39,6 +44,8 @@ export interface Uploader {
   readonly holder: Holder
   onSent(): void
 }
+
+type ParkedAnswer = Extract<BatchAnswer, { parked: string }>
 
 interface Post {
   /** The first line of the body: see leader-protocol.ts. */
@@ -65,7 +72,7 @@ export class ParkedFetcher {
     api: Api,
     leader: AgentAddress,
     forwarded: Forwarded,
-    { parked, verdict }: Extract<BatchAnswer, { parked: string }>,
+    { parked, verdict }: ParkedAnswer,
   ): Promise<Answer> {
     return new Promise(resolve => {
       let hasAnswer = false
@@ -87,7 +94,7 @@ export class ParkedFetcher {
   async #read(
     incoming: IncomingMessage,
     { request, client }: Forwarded,
-    verdict: Verdict,
+    sent: ParkedAnswer['verdict'],
     answer: (answer: Answer) => void,
   ): Promise<void> {
     const { statusCode: status = 0, headers: received } = incoming
@@ -95,6 +102,7 @@ export class ParkedFetcher {
       !HOP_BY_HOP.includes(name) && name !== ANSWER_HEADER
     const headers = Object.fromEntries(Object.entries(received).filter(isKept)) as ResponseHeaders
     const index = Number(received['x-raft-index'] ?? 0)
+    const verdict = receivedVerdict(sent, status)
     const head = {
       id: 0,
       kind: 'response',

@@ -1,6 +1,8 @@
 /** Checks a request for a state machine, without its body, when another agent or a machine's process describes it. */
+
 import { z } from 'zod'
 import { IDEMPOTENCY_KEY_PATTERN } from '../../../platform/http/head.ts'
+import { ROUTE_STAGES } from '../../shared/request-state.ts'
 
 /** Neither an edge nor a process is trusted, so all other fields are dropped. */
 export const requestHead = z.object({
@@ -25,4 +27,4 @@ export const requestHead = z.object({
   }),
 })
 
-export const routeStage = z.enum(['unwritten', 'written', 'returned'])
+export const routeStage = z.enum(ROUTE_STAGES)

@@ -30,7 +30,7 @@ import {
   type PassedRequest,
   type PassedResponse,
 } from '../../shared/protocol.ts'
-import { type Effect, RequestState } from '../../shared/request-state.ts'
+import { RequestState } from '../../shared/request-state.ts'
 import { type Holder, type Share, Shares } from '../admission/shares.ts'
 import { RemoteRoutes } from '../leader/remote-routes.ts'
 import type { MachineProcess, ProcessEnding } from '../processes/machine-process.ts'
@@ -178,16 +178,16 @@ export class Requests {
     return this.#all.get(request)?.client.waitLimit
   }
 
-  /** Call it before commands of these requests leave for the log (rule F3). @returns what to call with their effect */
-  begin(requests: readonly number[]): (effect: Effect) => void {
+  /** Call it before commands of these requests leave for the log (rule F3). @returns what to call with whether they may be stored */
+  begin(requests: readonly number[]): (mayBeStored: boolean) => void {
     const proposing = requests.flatMap(id => this.#all.get(id) ?? [])
     for (const { state, request } of proposing) {
       state.begin()
       const { route } = request
       if (route && route.stage !== 'returned') this.remoteRoutes.open.add(route.id)
     }
-    return effect => {
-      for (const { state } of proposing) state.end(effect)
+    return mayBeStored => {
+      for (const { state } of proposing) state.end(mayBeStored)
     }
   }
 

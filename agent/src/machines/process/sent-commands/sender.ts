@@ -10,6 +10,7 @@
  *
  * What must never happen (rule G6): a stale result leads to a write; or a list is sent again after it may have run.
  */
+
 import { isDeepStrictEqual } from 'node:util'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../platform/http/reply.ts'
 import type { Caller } from '../../../sdk/machine/contract/caller.ts'
@@ -20,7 +21,7 @@ import type {
 } from '../../../sdk/machine/contract/command-keys.ts'
 import { Rejection } from '../../../sdk/machine/contract/rejection.ts'
 import { OTHER_VERSION } from '../../shared/client-problems.ts'
-import { isUpgraded, type PassedRequest, type RouteStage } from '../../shared/protocol.ts'
+import { isUpgraded, type PassedRequest } from '../../shared/protocol.ts'
 import {
   KEY_REUSED,
   MOVED,
@@ -28,7 +29,7 @@ import {
   type Outcome,
   UNFINISHED_OUTCOME,
 } from '../../shared/request-errors.ts'
-import { type RequestState, verdictOfProblem } from '../../shared/request-state.ts'
+import { type RequestState, type RouteStage, verdictOfProblem } from '../../shared/request-state.ts'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import type { CallContext } from '../call-context.ts'
 import { endStaleRun, type Seen, type UnconfirmedQueries } from '../freshness.ts'
@@ -68,7 +69,6 @@ export interface SendingRoute {
   readonly keys: CommandKeys | null
   /** Settles when the queries that the route has begun before its first command have ended. */
   readonly earlyQueries: Promise<unknown> | null
-  readonly stage: RouteStage
   /** Hands the request back to the agent. @returns false if it is not clean, or has responded */
   moveToLeader(): boolean
   /** The route's next queries must see this batch, and its response shows this log index. */
@@ -85,6 +85,8 @@ interface Waiting {
 export class CommandSender {
   /** After the first command, all further ones take this way too, even if this node becomes the leader. That keeps their order. */
   hasSent = false
+  /** The leader keeps the route's keys or its `auth`, until it hears that the route is over. */
+  isRemembered = false
   readonly #context: Pick<CallContext, 'agent' | 'clock'>
   readonly #route: SendingRoute
   readonly #waiting: Waiting[] = []
@@ -101,10 +103,6 @@ export class CommandSender {
    * failure with a further command (rule G7), so only the same commands may follow.
    */
   #refused: { readonly commands: readonly ListedCommand[]; readonly problem: Problem } | null = null
-  /** `over` means that the route's stream and its `waitUntil` have ended too. */
-  #progress: 'running' | 'returned' | 'over' = 'running'
-  /** The leader keeps the route's keys or its `auth`. */
-  #isRemembered = false
 
   constructor(context: Pick<CallContext, 'agent' | 'clock'>, route: SendingRoute) {
     this.#context = context
@@ -132,15 +130,11 @@ export class CommandSender {
     this.#onEndHere?.()
   }
 
-  /** Tells the leader how far the route has come, as soon as no list is under way. */
-  noteProgress(progress: 'returned' | 'over'): void {
-    if (this.#progress !== 'over') this.#progress = progress
-    if (progress === 'returned' || this.#isRemembered) this.#notify()
-  }
-
-  #notify(): void {
-    if (!this.hasSent || this.#isSending || this.#progress === 'running') return
-    const isOver = this.#progress === 'over' && this.#isRemembered
+  /** Tells the leader that the route has returned or is over, as soon as no list is under way. */
+  reportEnd(): void {
+    const { hasReturned, route } = this.#route.state
+    if (!this.hasSent || this.#isSending || !hasReturned) return
+    const isOver = route === 'over' && this.isRemembered
     this.#context.agent.tell('routeEnded', this.#route.request.id, isOver)
   }
 
@@ -166,7 +160,7 @@ export class CommandSender {
       this.#waiting.unshift(...deferred)
     }
     this.#isSending = false
-    this.#notify()
+    this.reportEnd()
   }
 
   #takeList(): Waiting[] {
@@ -181,7 +175,8 @@ export class CommandSender {
   /** @returns the outcome of each command, or why none has one */
   async #run(commands: readonly ListedCommand[]): Promise<readonly ListedOutcome[] | NoValue> {
     const route = this.#route
-    const { stage, state, queries } = route
+    const { state, queries } = route
+    const { stage } = state
     // The route could hold up the deployment, and would probably have to move anyway.
     if (this.#context.agent.view.isDraining && route.moveToLeader()) return MOVED
     const due = queries.due(null)
@@ -192,8 +187,8 @@ export class CommandSender {
     const closed = state.begin()
     if (closed !== null) return closed
     const reply = await this.#ask(commands, due)
-    const hasWritten = 'code' in reply ? verdictOfProblem(reply) !== 'refused' : reply.hasWritten
-    state.end(hasWritten ? 'written' : 'none')
+    const hasWritten = 'code' in reply ? verdictOfProblem(reply) === 'unfinished' : reply.hasWritten
+    state.end(hasWritten)
     if (hasWritten) route.holdDeployment()
     const isRefused = 'code' in reply ? reply.retryable : reply.outcomes === null
     if (isRefused && !hasWritten && this.#hasChangedSince(stage, due)) return this.#run(commands)
@@ -217,7 +212,7 @@ export class CommandSender {
    * Or a barrier may have confirmed a query, which the leader then need not compare.
    */
   #hasChangedSince(stage: RouteStage, due: readonly Seen[]): boolean {
-    return stage !== this.#route.stage || this.#route.queries.hasConfirmedAny(due)
+    return stage !== this.#route.state.stage || this.#route.queries.hasConfirmedAny(due)
   }
 
   async #ask(
@@ -234,7 +229,7 @@ export class CommandSender {
     const list = { commands, queries, keys: this.#keys, before: this.#before }
     const body = encodeList({ ...list, ...this.#authFields() })
     if (body.length > VISITOR_LIMITS.commandsBytes) return TOO_LONG_TO_SEND
-    const answer = await agent.call('sendCommands', { ...route.request, body }, route.stage)
+    const answer = await agent.call('sendCommands', { ...route.request, body }, route.state.stage)
     if ('code' in answer) return answer
     const reply = decodeReply(answer.body)
     route.advanceTo(reply.sequence, answer.index)
@@ -245,13 +240,13 @@ export class CommandSender {
   }
 
   #authFields(): Pick<CommandList, 'auth' | 'plainAuth'> {
-    const { caller, request, stage } = this.#route
+    const { caller, request, state } = this.#route
     const plainAuth = encodeAuth(caller.auth)
     const hasPrimitiveAuth = plainAuth !== null && isPrimitive(caller.auth)
     const lacksKeys = request.idempotencyKey !== null && this.#keys === undefined
-    this.#isRemembered ||= !hasPrimitiveAuth || lacksKeys
+    this.isRemembered ||= !hasPrimitiveAuth || lacksKeys
     if (plainAuth !== null) return { auth: null, plainAuth }
-    return { auth: stage === 'unwritten' ? digestOfAuth(caller.auth) : null }
+    return { auth: state.stage === 'unwritten' ? digestOfAuth(caller.auth) : null }
   }
 
   #failed(commands: readonly ListedCommand[], problem: Problem): NoValue {
@@ -261,7 +256,7 @@ export class CommandSender {
     if (route.request.idempotencyKey === null) return { problem }
     // The leader derives a key for each command from the request's `Idempotency-Key`. It is now unknown which keys it has used, so
     // a further command could get the key of one of these, or repeat its effect under a new key.
-    if (verdictOfProblem(problem) !== 'refused') route.state.close(UNFINISHED_OUTCOME)
+    if (verdictOfProblem(problem) === 'unfinished') route.state.close(UNFINISHED_OUTCOME)
     this.#refused = { commands, problem }
     return { problem }
   }

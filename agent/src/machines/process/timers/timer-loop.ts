@@ -6,7 +6,7 @@ import type { DatabaseMachine } from '../../../sdk/machine/database/machine.ts'
 import { Scheduler } from '../../../sdk/machine/database/scheduler.ts'
 import { CULPRIT_REST_MS, type Handler, type TimerAttempt } from '../../shared/handler-note.ts'
 import type { AgentLink } from '../agent-link.ts'
-import { countCall, type Verdict } from '../call-counts.ts'
+import { type CallOutcome, countCall } from '../call-counts.ts'
 import type { MachineClock } from '../database/machine-clock.ts'
 import { output } from '../output.ts'
 import { realNow } from '../real-clocks.ts'
@@ -154,13 +154,13 @@ export class TimerLoop {
 
 async function runCounted(handler: Handler, attempt: () => Promise<void>): Promise<void> {
   const start = realNow()
-  let verdict: Verdict = 'done'
+  let outcome: CallOutcome = 'done'
   try {
     await runTraced(handler, attempt)
   } catch (error) {
-    verdict = error instanceof NotServed ? 'rejected' : 'failed'
+    outcome = error instanceof NotServed ? 'rejected' : 'failed'
     throw error
   } finally {
-    countCall(handler.name, realNow() - start, verdict, null)
+    countCall(handler.name, realNow() - start, outcome, null)
   }
 }

@@ -49,8 +49,8 @@ export const FAULT_MUTANTS: readonly Change[] = [
     id: 'R7',
     change: "only the queries before a route's first command are checked",
     file: 'src/machines/process/calls.ts',
-    find: "closedWith === null && !(isEarly && phase === 'responded')",
-    replace: "closedWith === null && isEarly && phase !== 'responded'",
+    find: "closedWith === null && !(isEarly && ending === 'response')",
+    replace: "closedWith === null && isEarly && ending !== 'response'",
   },
   {
     id: 'R8',

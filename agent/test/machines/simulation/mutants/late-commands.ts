@@ -27,8 +27,8 @@ export const LATE_MUTANTS: readonly Change[] = [
     id: 'R81',
     change: 'a deployment does not wait for waitUntil',
     file: 'src/machines/process/calls.ts',
-    find: "this.#routeStage === 'running' || this.#hasLateWork",
-    replace: "this.#routeStage === 'running'",
+    find: "this.state.route === 'running' || this.#hasLateWork",
+    replace: "this.state.route === 'running'",
   },
   {
     id: 'R82',

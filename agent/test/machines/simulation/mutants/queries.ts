@@ -129,9 +129,9 @@ export const QUERY_MUTANTS: readonly Change[] = [
   {
     id: 'R63',
     change: 'early queries go unchecked after the response to an unknown outcome',
-    file: 'src/machines/process/calls.ts',
-    find: 'this.#hasRespondedFirst = !this.state.hasWritten',
-    replace: 'this.#hasRespondedFirst = true',
+    file: 'src/machines/shared/request-state.ts',
+    find: 'this.hasRespondedFirst = !this.#hasWritten',
+    replace: 'this.hasRespondedFirst = true',
     scenario: 'machines/calls.test.ts',
   },
   {

@@ -48,8 +48,8 @@ export const RETRY_MUTANTS: readonly Change[] = [
     id: 'R56',
     change: 'a route with a key sends further commands after an unknown outcome',
     file: 'src/machines/process/sent-commands/sender.ts',
-    find: "    if (verdictOfProblem(problem) !== 'refused') route.state.close(UNFINISHED_OUTCOME)\n",
-    replace: "    if (verdictOfProblem(problem) !== 'refused') return { problem }\n",
+    find: "    if (verdictOfProblem(problem) === 'unfinished') route.state.close(UNFINISHED_OUTCOME)\n",
+    replace: "    if (verdictOfProblem(problem) === 'unfinished') return { problem }\n",
   },
   {
     id: 'R57',
@@ -76,8 +76,8 @@ export const RETRY_MUTANTS: readonly Change[] = [
     id: 'R60',
     change: 'the leader forgets a route when it has returned, before its stream has ended',
     file: 'src/machines/process/sent-commands/sender.ts',
-    find: "if (this.#progress !== 'over') this.#progress = progress",
-    replace: "this.#progress = 'over'",
+    find: "route === 'over' && this.isRemembered",
+    replace: 'this.isRemembered',
   },
   {
     id: 'R61',

@@ -31,7 +31,6 @@ import {
   outcomeOfRejection,
   UNFINISHED_OUTCOME,
 } from '../../../shared/request-errors.ts'
-import type { Effect } from '../../../shared/request-state.ts'
 
 export interface EngineContext {
   readonly api: Api
@@ -40,10 +39,9 @@ export interface EngineContext {
 }
 
 /** What a failed command has changed until then stays. */
-function effectOf(outcome: WriteOutcome): Effect {
-  if (outcome.kind !== 'applied') return outcome.kind === 'unknown' ? 'written' : 'none'
-  const { result } = outcome
-  return result.kind === 'done' || result.code === COMMAND_FAILED ? 'written' : 'none'
+function mayBeStored(outcome: WriteOutcome): boolean {
+  if (outcome.kind !== 'applied') return outcome.kind === 'unknown'
+  return outcome.result.kind === 'done' || outcome.result.code === COMMAND_FAILED
 }
 
 export class EngineRequest extends HostedRequest {
@@ -86,7 +84,7 @@ export class EngineRequest extends HostedRequest {
     tracer?.proposed(this.#exchange.incoming, proposal)
     const outcome = await proposal
     if (outcome.kind === 'not-leader') this.#leader = outcome.leader
-    this.state.end(effectOf(outcome))
+    this.state.end(mayBeStored(outcome))
     if (outcome.kind !== 'applied') return { problem: outcomeProblem(outcome) as Problem }
     const { result, position } = outcome
     this.shown = Math.max(this.shown, position.index)

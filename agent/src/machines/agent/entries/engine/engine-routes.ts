@@ -104,9 +104,9 @@ async function serve(
     const response = withRaftHeaders(engineApp, hosted, given)
     if (outgoing.destroyed || isEventStream(response.headers.get('content-type'))) return response
     const bytes = Math.min(hosted.resultBytes, api.limits.repliesBytesMax)
-    const refusal = reserveReply(api, incoming, bytes, !hosted.isUntouched)
+    const refusal = reserveReply(api, incoming, bytes, !hosted.state.isUntouched)
     if (refusal === null) return response
-    if (hosted.isUntouched) hosted.state.refuse(UNFINISHED_OUTCOME)
+    hosted.state.refuse(UNFINISHED_OUTCOME)
     runAsUser(() => void response.body?.cancel().catch(() => {}))
     return toResponse(refuseRequest(api, incoming, refusal))
   } catch (error) {
@@ -133,7 +133,7 @@ function abortWhenClientLeaves(request: Request, outgoing: ServerResponse): void
 
 function withRaftHeaders(
   { api, engine }: EngineApp,
-  { shown, verdict, mayHaveEffect }: EngineRequest,
+  { shown, state }: EngineRequest,
   response: Response,
 ): Response {
   const headers = new Headers(response.headers)
@@ -142,17 +142,14 @@ function withRaftHeaders(
   const own = raftHeaders(api.node.status(), shown)
   for (const [name, value] of Object.entries(own)) headers.set(name, value)
   headers.delete(VERDICT_HEADER)
-  const shownVerdict = verdictHeaderOf({
-    status: response.status,
-    verdict,
-    hasWritten: mayHaveEffect,
-  })
+  const { status, statusText } = response
+  const { verdict, mayHaveEffect: hasWritten } = state
+  const shownVerdict = verdictHeaderOf({ status, verdict, hasWritten })
   if (shownVerdict !== null) headers.set(VERDICT_HEADER, shownVerdict)
   if (!headers.has('Cache-Control')) headers.set('Cache-Control', 'no-store')
   if (isEventStream(headers.get('content-type'))) headers.set('X-Accel-Buffering', 'no')
   const location = headers.get('location')
   if (location !== null) headers.set('location', locationForClient(location, `/fsm/${engine.name}`))
-  const { status, statusText } = response
   return new Response(response.body, { status, statusText, headers })
 }
 
