@@ -1,5 +1,7 @@
-/** JSON Schemas without `$ref` as TypeScript. An object that occurs twice is declared once, under a name. Pure. */
+/** JSON Schemas without `$ref` as TypeScript. An object that occurs twice is declared once, under a name. So are the fields that several objects have alike. Pure. */
+
 import type { z } from 'zod'
+import { groupBy } from '../../agent/src/lib/pure/group-by.ts'
 
 export type Schema = z.core.JSONSchema.JSONSchema
 
@@ -22,17 +24,22 @@ export function declarationsOf(roots: readonly NamedSchema[]): string[] {
     used.add(type)
     return type.name
   }
-  const bases = [...byText.values()]
+  const bases = [...byText.values(), ...sharedFields([...byText.values()])]
     .map(type => ({ type, fields: fieldsOf(type.schema, '', inFull) }))
     .filter(({ fields }) => fields.length >= BASE_FIELDS_MIN)
     .sort((a, b) => b.fields.length - a.fields.length)
   const body: ObjectWriter = schema => {
     const all = fieldsOf(schema, '', inFull)
-    const base = bases.find(
-      ({ fields }) => fields.length < all.length && fields.every(each => all.includes(each)),
-    )
-    const own = braced(fieldsOf(without(schema, base?.type.schema), '', reference))
-    return base ? `${nameOf(base.type)} & ${own}` : own
+    const parts: string[] = []
+    let rest = schema
+    for (const { type, fields } of bases) {
+      if (fields.length >= all.length || !fields.every(each => all.includes(each))) continue
+      if (Object.keys(type.schema.properties ?? {}).some(name => !rest.properties?.[name])) continue
+      parts.push(nameOf(type))
+      rest = without(rest, type.schema)
+    }
+    const own = fieldsOf(rest, '', reference)
+    return [...parts, ...(own.length > 0 || parts.length === 0 ? [braced(own)] : [])].join(' & ')
   }
   const reference: ObjectWriter = schema => {
     const type = byText.get(inFull(schema, ''))
@@ -71,12 +78,49 @@ function namesFor(roots: readonly NamedSchema[]): Map<string, NamedSchema> {
   return named
 }
 
+/** Groups the fields by the objects that have them. A group is named after the first of those objects. */
+function sharedFields(types: readonly NamedSchema[]): NamedSchema[] {
+  const objects = new Map(types.map(type => [inFull(type.schema, ''), type]))
+  const visit: ObjectWriter = (schema, name) => {
+    const text = inFull(schema, '')
+    if (!objects.has(text)) objects.set(text, { name, schema })
+    return ''
+  }
+  // The loop also reaches the objects that it adds.
+  for (const { name, schema, isExported } of objects.values())
+    fieldsOf(schema, isExported ? '' : name, visit)
+  const fields = [...objects.values()].flatMap(owner => {
+    const names = Object.keys(owner.schema.properties ?? {})
+    return fieldsOf(owner.schema, '', inFull).map((text, at) => ({
+      owner,
+      text,
+      name: names[at] ?? '',
+    }))
+  })
+  const byText = [...groupBy(fields, ({ text }) => text).values()]
+  const groups = groupBy(byText, equal => equal.map(({ owner }) => owner.name).join())
+  const shared: NamedSchema[] = []
+  for (const group of groups.values()) {
+    const [first, second] = group[0] ?? []
+    if (first === undefined || second === undefined || group.length < BASE_FIELDS_MIN) continue
+    const { name, schema } = first.owner
+    const names = group.map(([field]) => field?.name)
+    const own = Object.entries(schema.properties ?? {}).filter(([each]) => names.includes(each))
+    const earlier = shared.filter(type => type.name.startsWith(`${name}Fields`)).length
+    shared.push({
+      name: `${name}Fields${earlier === 0 ? '' : earlier + 1}`,
+      schema: { ...schema, description: '', properties: Object.fromEntries(own) },
+    })
+  }
+  return shared
+}
+
 function inFull(schema: Schema, hint: string): string {
   return braced(fieldsOf(schema, hint, inFull))
 }
 
-function without(schema: Schema, other: Schema | undefined): Schema {
-  const own = Object.entries(schema.properties ?? {}).filter(([name]) => !other?.properties?.[name])
+function without(schema: Schema, other: Schema): Schema {
+  const own = Object.entries(schema.properties ?? {}).filter(([name]) => !other.properties?.[name])
   return { ...schema, properties: Object.fromEntries(own) }
 }
 

@@ -106,21 +106,14 @@ export type Replies = {
   readonly 'DELETE /v1/sites/{name}': SiteChanged
 }
 
-export type StoredRules = {
-  readonly gateway: GatewayRule
-  readonly group: GroupRule
+export type StoredRules = StoredRulesFields & {
   readonly maintenance: MaintenanceRule
   readonly proxy: ProxyRule
   readonly site: SiteRule
   readonly pool: PoolRule
-  readonly canary: CanaryRule
-  readonly health: HealthRule
   readonly registered: RegisteredRule
   readonly limit: LimitRule
-  readonly allow: AllowRule
   readonly purge: PurgeRule
-  readonly deny: AllowRule
-  readonly header: HeaderRule
   readonly redirect: RedirectRule
 }
 
@@ -205,18 +198,7 @@ export type Bodies = {
   }
   readonly 'POST /v1/pools/local': {
     readonly servers: ReadonlyArray<string>
-    readonly check: {
-      readonly path: string
-      readonly host?: string | undefined
-      readonly tls?: boolean | undefined
-      /** the status that passes; default: 200 to 399 */
-      readonly status?: number | undefined
-      readonly intervalMs?: number | undefined
-      readonly timeoutMs?: number | undefined
-      readonly fall?: number | undefined
-      readonly rise?: number | undefined
-      /** default: the backend's port */
-      readonly port?: number | undefined
+    readonly check: PoolRuleCheckFields & PoolRuleInputCheckFields & {
       /** the headers and TLS settings with which the pool's site sends requests */
       readonly request?: {
         readonly headers: Readonly<Record<string, string>>
@@ -318,21 +300,14 @@ export type Bodies = {
   }
 }
 
-export type RuleInputs = {
-  readonly gateway: GatewayRule
-  readonly group: GroupRule
+export type RuleInputs = StoredRulesFields & {
   readonly maintenance: MaintenanceRuleInput
   readonly proxy: ProxyRuleInput
   readonly site: SiteRuleInput
   readonly pool: PoolRuleInput
-  readonly canary: CanaryRule
-  readonly health: HealthRule
   readonly registered: RegisteredRuleInput
   readonly limit: LimitRuleInput
-  readonly allow: AllowRule
   readonly purge: PurgeRuleInput
-  readonly deny: AllowRule
-  readonly header: HeaderRule
   readonly redirect: RedirectRuleInput
 }
 
@@ -544,21 +519,14 @@ type SiteInfo = SiteStatus & {
   readonly nginx?: string | undefined
 }
 
-/** The labels of one gateway. */
-type GatewayRule = {
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  readonly labels: Readonly<Record<string, string>>
-}
-
-/** The gateways that have certain labels. Other rules can be limited to them. */
-type GroupRule = {
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  /** A gateway is in the group if it has all these labels. */
-  readonly select: Readonly<Record<string, string>>
+type StoredRulesFields = {
+  readonly gateway: GatewayRule
+  readonly group: GroupRule
+  readonly canary: CanaryRule
+  readonly health: HealthRule
+  readonly allow: AllowRule
+  readonly deny: AllowRule
+  readonly header: HeaderRule
 }
 
 /** Closes a host name with status 503. */
@@ -578,7 +546,7 @@ type MaintenanceRule = {
 }
 
 /** Load balancers or a CDN that are trusted to report the visitor's address. A change is active after a reload. */
-type ProxyRule = {
+type ProxyRule = ProxyRuleFields & {
   readonly off?: boolean | undefined
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
@@ -587,271 +555,29 @@ type ProxyRule = {
   readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
-  /** addresses and networks of the proxies */
-  readonly from: ReadonlyArray<string>
   /** the header with the visitor's address, or proxy_protocol */
   readonly header: string
-  /** the source of the visitor's scheme: a header's name; http or https for all requests; own for the scheme of the proxy's connection to nginx; or port, which means https if the PROXY protocol reports port 443. Default: X-Forwarded-Proto, or port with proxy_protocol */
-  readonly scheme?: string | undefined
-  /** the header with the visitor's host, for proxies that change Host */
-  readonly hostHeader?: string | undefined
-  /** the header with the visitor's port, for proxies that change the port in Host */
-  readonly portHeader?: string | undefined
 }
 
 /** Host names that all gateways serve. /v1/sites writes a site with its pools. */
-type SiteRule = {
-  /** Keep the site, but do not serve it. */
-  readonly off?: boolean | undefined
+type SiteRule = SiteRuleFields2 & SiteRuleFields & {
   readonly dryRun?: boolean | undefined
-  /** Remove the site at this time, as ISO 8601. */
-  readonly expires?: string | undefined
-  /** A note for operators. */
-  readonly reason?: string | undefined
-  /** Only the gateways of this group serve it. */
-  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
-  /** Further names, wildcards too. */
-  readonly aliases?: ReadonlyArray<string> | undefined
-  /** Where the certificate comes from. off: only HTTP. Default: auto. */
-  readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
-  readonly acme?: SiteRuleAcme | undefined
-  /** Serve HTTP too, instead of redirecting to HTTPS. */
-  readonly keepHttp?: boolean | undefined
-  /** Further ports; with TLS unless the site has none. */
-  readonly ports?: ReadonlyArray<number> | undefined
-  /** Also serve host names that match no other site or server block. */
-  readonly catchAll?: boolean | undefined
-  /** Also serve HTTP/3, where nginx has it. */
-  readonly http3?: boolean | undefined
-  /** Visitors identify themselves with a certificate. */
-  readonly clientCertificates?: SiteRuleClientCertificates | undefined
-  /** Pass TCP connections on this port to the backends, and serve no HTTP. tls is then off by default. */
-  readonly tcp?: number | undefined
-  /** Pass UDP datagrams on this port to the backends. After each reload of nginx, a backend sees its clients at new source ports. */
-  readonly udp?: number | undefined
-  /** The responses to each datagram, after which its session ends: 0 for syslog, 1 for NTP. With "any", a session ends when it is idle. Default: any; 1 on port 53. */
-  readonly udpResponses?: number | 'any' | undefined
-  /** With tcp: the backends get the client's address by the PROXY protocol. */
-  readonly proxyProtocol?: boolean | undefined
-  /** A pool that exists. */
-  readonly pool?: string | undefined
-  /** Of the backends. Default: http. */
-  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
-  readonly serverTls?: SiteRuleServerTls | undefined
-  /** Serve what this deployed state machine lists as public. */
-  readonly machine?: string | undefined
-  /** Redirect to this URL or path. */
-  readonly redirect?: string | undefined
-  /** The status of the redirect. Default: 301. */
-  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-  /** Append the rest of the path to the redirect. */
-  readonly keepPath?: boolean | undefined
-  /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
-  readonly directory?: string | undefined
-  /** The file to serve for paths that have no file, such as /index.html. */
-  readonly fallback?: string | undefined
-  /** A directory also serves the source of scripts, such as .php files. Default: off. */
-  readonly serveScripts?: boolean | undefined
-  /** With html, /about finds about.html. */
-  readonly extensions?: ReadonlyArray<string> | undefined
-  /** A folder without index.html shows the names of its files. Default: off. */
-  readonly listing?: boolean | undefined
-  /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
-  readonly precompressed?: boolean | undefined
-  /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
-  readonly followLinks?: boolean | undefined
-  readonly respond?: SiteRuleRespond | undefined
-  /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
-  readonly methods?: ReadonlyArray<string> | undefined
-  /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
-  readonly denyUserAgents?: ReadonlyArray<string> | undefined
-  /** By status: the path of the site that is sent as its page. */
-  readonly errorPages?: Readonly<Record<string, string>> | undefined
-  /** The error pages also replace the backends' own error responses. Default: off. */
-  readonly interceptErrors?: boolean | undefined
-  /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
-  readonly scripts?: ReadonlyArray<string> | undefined
-  /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
-  readonly frontController?: string | false | undefined
-  /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
-  readonly phpRoot?: string | undefined
-  /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
-  readonly params?: Readonly<Record<string, string>> | undefined
   /** A path inherits each kind of rule that it does not set, and deny lists add up. On a path, {} lets everybody in. */
   readonly access?: SiteRuleAccess | undefined
-  /** For responses. They replace the backends'; empty removes. */
-  readonly headers?: Readonly<Record<string, string>> | undefined
-  /** For the backends; empty removes. */
-  readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-  /** For responses: headers with a value from the request. */
-  readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-  /** For the backends: headers with a value from the request. */
-  readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-  /** Cache-Control for all responses but errors; a backend's private or no-store stays. */
-  readonly cacheControl?: string | undefined
-  /** Which other origins' pages may read responses. nginx answers preflights. */
-  readonly cors?: SiteRuleCors | undefined
-  /** Protocols to which a client may upgrade, besides websocket; never h2c. */
-  readonly upgrades?: ReadonlyArray<string> | undefined
-  /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: replace, except from a trusted proxy. */
-  readonly forwardedFor?: 'append' | 'replace' | undefined
-  /** Replaces the start of the backends' Location and Refresh headers. */
-  readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
-  /** Attributes for the cookies of the backends, by name; *: for all. */
-  readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-  /** Largest body of a request; 0: any. A state machine takes 512k by default, and at most 8m. Default: 100m. */
-  readonly bodySize?: string | undefined
-  /** How long to wait for data from a backend. Default: 1h. */
-  readonly timeout?: string | undefined
-  /** How long to wait for a connection to a backend. Default: 2s. */
-  readonly connectTimeout?: string | undefined
-  /** Compress text with gzip. Default: on. */
-  readonly compress?: boolean | undefined
-  /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
-  readonly bufferRequests?: boolean | undefined
-  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
-  readonly bufferResponses?: boolean | undefined
-  /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
-  readonly connectionsPerClient?: number | false | undefined
-  /** Write query strings to the access log, also that of Referer. Default: on. */
-  readonly logQuery?: boolean | undefined
-  /** Also write its requests to a rotated file of its own on each gateway: combined or json. */
-  readonly accessLog?: 'combined' | 'json' | undefined
-  /** true: as the backends allow. A time: also that long where they say nothing. */
-  readonly cache?: boolean | string | undefined
-  /** Request headers that identify a visitor, besides the common ones. Such requests get only public responses from the cache. A path adds to the list around it. */
-  readonly credentialHeaders?: ReadonlyArray<string> | undefined
-  /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
-  readonly cacheShared?: boolean | undefined
-  /** Rate limits of the site or of a path, counted over all gateways. */
-  readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
-  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 33 if nginx's limits are raised; 100 for the only site. */
-  readonly connectionShare?: number | false | undefined
-  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 90, applied only when space is short. */
-  readonly diskShare?: number | false | undefined
-  /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
-  readonly cacheSize?: string | undefined
-  readonly maintenance?: SiteRuleMaintenance | undefined
-  readonly paths?: ReadonlyArray<{
+  readonly paths?: ReadonlyArray<SiteRuleFields2 & SiteRulePathsFields & {
     /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
     readonly path: string
-    /** Only this very path. */
-    readonly exact?: boolean | undefined
-    /** Only paths that end with one of these. The first entry that matches wins. */
-    readonly suffixes?: ReadonlyArray<string> | undefined
-    /** Only paths in which this regular expression matches. The first entry that matches wins. */
-    readonly pattern?: string | undefined
-    /** The backends get the rest of the path. */
-    readonly strip?: boolean | undefined
-    /** With strip: the path is not put before the backends' redirects and cookie paths. */
-    readonly keepRedirects?: boolean | undefined
-    /** With strip: the backends get the normalised path, with / for %2F and for //. */
-    readonly normalizePath?: boolean | undefined
-    /** Serve this path instead; $1 is the pattern's first group, or the rest of the path. */
-    readonly rewrite?: string | undefined
-    /** The suffixes or the pattern ignore case. */
-    readonly ignoreCase?: boolean | undefined
-    /** Only X-Accel-Redirect, rewrites and error pages reach this path and those below it. */
-    readonly internal?: boolean | undefined
-    /** The path inherits no access rules. */
-    readonly public?: boolean | undefined
-    /** A pool that exists. */
-    readonly pool?: string | undefined
-    /** Of the backends. Default: http. */
-    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
-    readonly serverTls?: SiteRuleServerTls | undefined
-    /** Serve what this deployed state machine lists as public. */
-    readonly machine?: string | undefined
-    /** Redirect to this URL or path. */
-    readonly redirect?: string | undefined
-    /** The status of the redirect. Default: 301. */
-    readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-    /** Append the rest of the path to the redirect. */
-    readonly keepPath?: boolean | undefined
-    /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
-    readonly directory?: string | undefined
-    /** The file to serve for paths that have no file, such as /index.html. */
-    readonly fallback?: string | undefined
-    /** A directory also serves the source of scripts, such as .php files. Default: off. */
-    readonly serveScripts?: boolean | undefined
-    /** With html, /about finds about.html. */
-    readonly extensions?: ReadonlyArray<string> | undefined
-    /** A folder without index.html shows the names of its files. Default: off. */
-    readonly listing?: boolean | undefined
-    /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
-    readonly precompressed?: boolean | undefined
-    /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
-    readonly followLinks?: boolean | undefined
-    readonly respond?: SiteRuleRespond | undefined
-    /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
-    readonly methods?: ReadonlyArray<string> | undefined
-    /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
-    readonly denyUserAgents?: ReadonlyArray<string> | undefined
-    /** By status: the path of the site that is sent as its page. */
-    readonly errorPages?: Readonly<Record<string, string>> | undefined
-    /** The error pages also replace the backends' own error responses. Default: off. */
-    readonly interceptErrors?: boolean | undefined
-    /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
-    readonly scripts?: ReadonlyArray<string> | undefined
-    /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
-    readonly frontController?: string | false | undefined
-    /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
-    readonly phpRoot?: string | undefined
-    /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
-    readonly params?: Readonly<Record<string, string>> | undefined
     /** A path inherits each kind of rule that it does not set, and deny lists add up. On a path, {} lets everybody in. */
     readonly access?: SiteRuleAccess | undefined
-    /** For responses. They replace the backends'; empty removes. */
-    readonly headers?: Readonly<Record<string, string>> | undefined
-    /** For the backends; empty removes. */
-    readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-    /** For responses: headers with a value from the request. */
-    readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-    /** For the backends: headers with a value from the request. */
-    readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-    /** Cache-Control for all responses but errors; a backend's private or no-store stays. */
-    readonly cacheControl?: string | undefined
-    /** Which other origins' pages may read responses. nginx answers preflights. */
-    readonly cors?: SiteRuleCors | undefined
-    /** Protocols to which a client may upgrade, besides websocket; never h2c. */
-    readonly upgrades?: ReadonlyArray<string> | undefined
-    /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: replace, except from a trusted proxy. */
-    readonly forwardedFor?: 'append' | 'replace' | undefined
-    /** Replaces the start of the backends' Location and Refresh headers. */
-    readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
-    /** Attributes for the cookies of the backends, by name; *: for all. */
-    readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-    /** Largest body of a request; 0: any. A state machine takes 512k by default, and at most 8m. Default: 100m. */
-    readonly bodySize?: string | undefined
-    /** How long to wait for data from a backend. Default: 1h. */
-    readonly timeout?: string | undefined
-    /** How long to wait for a connection to a backend. Default: 2s. */
-    readonly connectTimeout?: string | undefined
-    /** Compress text with gzip. Default: on. */
-    readonly compress?: boolean | undefined
-    /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
-    readonly bufferRequests?: boolean | undefined
-    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
-    readonly bufferResponses?: boolean | undefined
-    /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
-    readonly connectionsPerClient?: number | false | undefined
-    /** Write query strings to the access log, also that of Referer. Default: on. */
-    readonly logQuery?: boolean | undefined
-    /** true: as the backends allow. A time: also that long where they say nothing. */
-    readonly cache?: boolean | string | undefined
-    /** Request headers that identify a visitor, besides the common ones. Such requests get only public responses from the cache. A path adds to the list around it. */
-    readonly credentialHeaders?: ReadonlyArray<string> | undefined
-    /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
-    readonly cacheShared?: boolean | undefined
   }> | undefined
   /** The release whose defaults the site has. A stored site without the field has those of 1.3. A write without it keeps the stored value, and gives a new site 1.4. */
   readonly defaults?: '1.3' | '1.4' | undefined
 }
 
 /** The backends to which a location passes its requests. */
-type PoolRule = {
+type PoolRule = PoolRuleFields & {
   readonly off?: boolean | undefined
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
@@ -862,31 +588,166 @@ type PoolRule = {
   readonly applied?: AllowRuleApplied | undefined
   /** the listed backends; registered backends are stored separately */
   readonly servers: ReadonlyArray<PoolRuleServers>
-  readonly check?: {
-    readonly path: string
-    readonly host?: string | undefined
-    readonly tls?: boolean | undefined
-    /** the status that passes; default: 200 to 399 */
-    readonly status?: number | undefined
+  readonly check?: PoolRuleCheckFields & {
     readonly intervalMs: number
     readonly timeoutMs: number
     readonly fall: number
     readonly rise: number
-    /** default: the backend's port */
-    readonly port?: number | undefined
   } | undefined
-  /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
-  readonly balance?: string | undefined
-  /** A backend that is new or back reaches its weight within this time. */
-  readonly slowStartMs?: number | undefined
-  /** no longer needed: nginx always connects to the backends itself */
-  readonly relay?: boolean | undefined
   /** set by the agent: the old backends, which serve until the new host names are resolved */
   readonly previous?: ReadonlyArray<PoolRuleServers> | undefined
-  /** the site that owns this pool; a write without this field keeps the stored value */
-  readonly site?: string | undefined
-  /** set by the agent: in a sticky pool, hides the backends' addresses in the cookie; in a pool with a hash, marks that it uses nginx's consistent hash */
-  readonly salt?: string | undefined
+}
+
+/** The backends that have registered themselves in a pool: see /v1/pools/register. */
+type RegisteredRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  readonly servers: ReadonlyArray<PoolRuleServers & {
+    readonly ttlMs: number
+  }>
+}
+
+/** Limits the rate of matching requests over all gateways. */
+type LimitRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  readonly rate: string
+  readonly burst: number
+  readonly by: string
+  readonly match: ReadonlyArray<string>
+  readonly headers?: boolean | undefined
+  readonly serial?: number | undefined
+}
+
+/** Gives cached pages a new cache key. */
+type PurgeRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** part of the cache key; the leader chooses it at each write */
+  readonly generation: number
+}
+
+/** Redirects matching requests. */
+type RedirectRule = {
+  /** a path or URL; $1 to $9 are captures, $0 is the whole path */
+  readonly to: string
+  readonly status: 301 | 302 | 303 | 307 | 308
+  /** do not pass the request's query on */
+  readonly dropQuery?: boolean | undefined
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** name of the imported list that has the rule */
+  readonly source?: string | undefined
+  readonly ignoreCase?: boolean | undefined
+  /** of the matching rules, the one with the lowest order wins; default: after all others */
+  readonly order?: number | undefined
+  /** set by the leader: a pattern with http:// and a host name without a dot applies only to HTTP */
+  readonly httpOnly?: boolean | undefined
+}
+
+/** The labels of one gateway. */
+type GatewayRule = {
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  readonly labels: Readonly<Record<string, string>>
+}
+
+/** The gateways that have certain labels. Other rules can be limited to them. */
+type GroupRule = {
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** A gateway is in the group if it has all these labels. */
+  readonly select: Readonly<Record<string, string>>
+}
+
+/** Closes a host name with status 503. */
+type MaintenanceRuleInput = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** seconds, for Retry-After */
+  readonly retryAfter?: number | undefined
+  /** paths that stay open */
+  readonly except?: ReadonlyArray<string> | undefined
+}
+
+/** Load balancers or a CDN that are trusted to report the visitor's address. A change is active after a reload. */
+type ProxyRuleInput = ProxyRuleFields & {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** the header with the visitor's address, or proxy_protocol */
+  readonly header?: string | undefined
+}
+
+/** Host names that all gateways serve. /v1/sites writes a site with its pools. */
+type SiteRuleInput = SiteRuleFields2 & SiteRuleFields & {
+  readonly dryRun?: boolean | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** A path inherits each kind of rule that it does not set, and deny lists add up. On a path, {} lets everybody in. */
+  readonly access?: SiteRuleAccess | undefined
+  readonly paths?: ReadonlyArray<SiteRuleFields2 & SiteRulePathsFields & {
+    /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
+    readonly path?: string | undefined
+    /** A path inherits each kind of rule that it does not set, and deny lists add up. On a path, {} lets everybody in. */
+    readonly access?: SiteRuleAccess | undefined
+  }> | undefined
+  /** The release whose defaults the site has. A stored site without the field has those of 1.3. A write without it keeps the stored value, and gives a new site 1.4. */
+  readonly defaults?: '1.3' | '1.4' | undefined
+}
+
+/** The backends to which a location passes its requests. */
+type PoolRuleInput = PoolRuleFields & {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** the listed backends; registered backends are stored separately */
+  readonly servers: ReadonlyArray<PoolRuleInputServers>
+  readonly check?: PoolRuleCheckFields & PoolRuleInputCheckFields | undefined
+  /** set by the agent: the old backends, which serve until the new host names are resolved */
+  readonly previous?: ReadonlyArray<PoolRuleInputServers> | undefined
 }
 
 /** Sends a part of a pool's requests to another pool. */
@@ -924,442 +785,6 @@ type HealthRule = PoolsRoundFindings & {
 }
 
 /** The backends that have registered themselves in a pool: see /v1/pools/register. */
-type RegisteredRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** only the gateways of this group apply it */
-  readonly group?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  readonly servers: ReadonlyArray<PoolRuleServers & {
-    readonly ttlMs: number
-  }>
-}
-
-/** Limits the rate of matching requests over all gateways. */
-type LimitRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** only the gateways of this group apply it */
-  readonly group?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  readonly rate: string
-  readonly burst: number
-  readonly by: string
-  readonly match: ReadonlyArray<string>
-  readonly headers?: boolean | undefined
-  readonly serial?: number | undefined
-}
-
-/** Exempts a network from the deny list, rate limits and maintenance. */
-type AllowRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** only the gateways of this group apply it */
-  readonly group?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  /** name of the imported list that has the rule */
-  readonly source?: string | undefined
-  /** confirms that 0.0.0.0/0 or ::/0 is meant */
-  readonly everyone?: boolean | undefined
-}
-
-/** Gives cached pages a new cache key. */
-type PurgeRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** only the gateways of this group apply it */
-  readonly group?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  /** part of the cache key; the leader chooses it at each write */
-  readonly generation: number
-}
-
-/** Adds headers to the responses to matching requests. */
-type HeaderRule = {
-  /** values by name; $1 to $9 are captures, $0 is the whole path */
-  readonly headers: Readonly<Record<string, string>>
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** only the gateways of this group apply it */
-  readonly group?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  /** name of the imported list that has the rule */
-  readonly source?: string | undefined
-  readonly ignoreCase?: boolean | undefined
-  /** of the matching rules, the one with the lowest order wins; default: after all others */
-  readonly order?: number | undefined
-  /** set by the leader: a pattern with http:// and a host name without a dot applies only to HTTP */
-  readonly httpOnly?: boolean | undefined
-}
-
-/** Redirects matching requests. */
-type RedirectRule = {
-  /** a path or URL; $1 to $9 are captures, $0 is the whole path */
-  readonly to: string
-  readonly status: 301 | 302 | 303 | 307 | 308
-  /** do not pass the request's query on */
-  readonly dropQuery?: boolean | undefined
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** only the gateways of this group apply it */
-  readonly group?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  /** name of the imported list that has the rule */
-  readonly source?: string | undefined
-  readonly ignoreCase?: boolean | undefined
-  /** of the matching rules, the one with the lowest order wins; default: after all others */
-  readonly order?: number | undefined
-  /** set by the leader: a pattern with http:// and a host name without a dot applies only to HTTP */
-  readonly httpOnly?: boolean | undefined
-}
-
-/** Closes a host name with status 503. */
-type MaintenanceRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** only the gateways of this group apply it */
-  readonly group?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  /** seconds, for Retry-After */
-  readonly retryAfter?: number | undefined
-  /** paths that stay open */
-  readonly except?: ReadonlyArray<string> | undefined
-}
-
-/** Load balancers or a CDN that are trusted to report the visitor's address. A change is active after a reload. */
-type ProxyRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** only the gateways of this group apply it */
-  readonly group?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  /** addresses and networks of the proxies */
-  readonly from: ReadonlyArray<string>
-  /** the header with the visitor's address, or proxy_protocol */
-  readonly header?: string | undefined
-  /** the source of the visitor's scheme: a header's name; http or https for all requests; own for the scheme of the proxy's connection to nginx; or port, which means https if the PROXY protocol reports port 443. Default: X-Forwarded-Proto, or port with proxy_protocol */
-  readonly scheme?: string | undefined
-  /** the header with the visitor's host, for proxies that change Host */
-  readonly hostHeader?: string | undefined
-  /** the header with the visitor's port, for proxies that change the port in Host */
-  readonly portHeader?: string | undefined
-}
-
-/** Host names that all gateways serve. /v1/sites writes a site with its pools. */
-type SiteRuleInput = {
-  /** Keep the site, but do not serve it. */
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  /** Remove the site at this time, as ISO 8601. */
-  readonly expires?: string | undefined
-  /** A note for operators. */
-  readonly reason?: string | undefined
-  /** Only the gateways of this group serve it. */
-  readonly group?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  /** Further names, wildcards too. */
-  readonly aliases?: ReadonlyArray<string> | undefined
-  /** Where the certificate comes from. off: only HTTP. Default: auto. */
-  readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
-  readonly acme?: SiteRuleAcme | undefined
-  /** Serve HTTP too, instead of redirecting to HTTPS. */
-  readonly keepHttp?: boolean | undefined
-  /** Further ports; with TLS unless the site has none. */
-  readonly ports?: ReadonlyArray<number> | undefined
-  /** Also serve host names that match no other site or server block. */
-  readonly catchAll?: boolean | undefined
-  /** Also serve HTTP/3, where nginx has it. */
-  readonly http3?: boolean | undefined
-  /** Visitors identify themselves with a certificate. */
-  readonly clientCertificates?: SiteRuleClientCertificates | undefined
-  /** Pass TCP connections on this port to the backends, and serve no HTTP. tls is then off by default. */
-  readonly tcp?: number | undefined
-  /** Pass UDP datagrams on this port to the backends. After each reload of nginx, a backend sees its clients at new source ports. */
-  readonly udp?: number | undefined
-  /** The responses to each datagram, after which its session ends: 0 for syslog, 1 for NTP. With "any", a session ends when it is idle. Default: any; 1 on port 53. */
-  readonly udpResponses?: number | 'any' | undefined
-  /** With tcp: the backends get the client's address by the PROXY protocol. */
-  readonly proxyProtocol?: boolean | undefined
-  /** A pool that exists. */
-  readonly pool?: string | undefined
-  /** Of the backends. Default: http. */
-  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
-  readonly serverTls?: SiteRuleServerTls | undefined
-  /** Serve what this deployed state machine lists as public. */
-  readonly machine?: string | undefined
-  /** Redirect to this URL or path. */
-  readonly redirect?: string | undefined
-  /** The status of the redirect. Default: 301. */
-  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-  /** Append the rest of the path to the redirect. */
-  readonly keepPath?: boolean | undefined
-  /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
-  readonly directory?: string | undefined
-  /** The file to serve for paths that have no file, such as /index.html. */
-  readonly fallback?: string | undefined
-  /** A directory also serves the source of scripts, such as .php files. Default: off. */
-  readonly serveScripts?: boolean | undefined
-  /** With html, /about finds about.html. */
-  readonly extensions?: ReadonlyArray<string> | undefined
-  /** A folder without index.html shows the names of its files. Default: off. */
-  readonly listing?: boolean | undefined
-  /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
-  readonly precompressed?: boolean | undefined
-  /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
-  readonly followLinks?: boolean | undefined
-  readonly respond?: SiteRuleRespond | undefined
-  /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
-  readonly methods?: ReadonlyArray<string> | undefined
-  /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
-  readonly denyUserAgents?: ReadonlyArray<string> | undefined
-  /** By status: the path of the site that is sent as its page. */
-  readonly errorPages?: Readonly<Record<string, string>> | undefined
-  /** The error pages also replace the backends' own error responses. Default: off. */
-  readonly interceptErrors?: boolean | undefined
-  /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
-  readonly scripts?: ReadonlyArray<string> | undefined
-  /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
-  readonly frontController?: string | false | undefined
-  /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
-  readonly phpRoot?: string | undefined
-  /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
-  readonly params?: Readonly<Record<string, string>> | undefined
-  /** A path inherits each kind of rule that it does not set, and deny lists add up. On a path, {} lets everybody in. */
-  readonly access?: SiteRuleAccess | undefined
-  /** For responses. They replace the backends'; empty removes. */
-  readonly headers?: Readonly<Record<string, string>> | undefined
-  /** For the backends; empty removes. */
-  readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-  /** For responses: headers with a value from the request. */
-  readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-  /** For the backends: headers with a value from the request. */
-  readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-  /** Cache-Control for all responses but errors; a backend's private or no-store stays. */
-  readonly cacheControl?: string | undefined
-  /** Which other origins' pages may read responses. nginx answers preflights. */
-  readonly cors?: SiteRuleCors | undefined
-  /** Protocols to which a client may upgrade, besides websocket; never h2c. */
-  readonly upgrades?: ReadonlyArray<string> | undefined
-  /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: replace, except from a trusted proxy. */
-  readonly forwardedFor?: 'append' | 'replace' | undefined
-  /** Replaces the start of the backends' Location and Refresh headers. */
-  readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
-  /** Attributes for the cookies of the backends, by name; *: for all. */
-  readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-  /** Largest body of a request; 0: any. A state machine takes 512k by default, and at most 8m. Default: 100m. */
-  readonly bodySize?: string | undefined
-  /** How long to wait for data from a backend. Default: 1h. */
-  readonly timeout?: string | undefined
-  /** How long to wait for a connection to a backend. Default: 2s. */
-  readonly connectTimeout?: string | undefined
-  /** Compress text with gzip. Default: on. */
-  readonly compress?: boolean | undefined
-  /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
-  readonly bufferRequests?: boolean | undefined
-  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
-  readonly bufferResponses?: boolean | undefined
-  /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
-  readonly connectionsPerClient?: number | false | undefined
-  /** Write query strings to the access log, also that of Referer. Default: on. */
-  readonly logQuery?: boolean | undefined
-  /** Also write its requests to a rotated file of its own on each gateway: combined or json. */
-  readonly accessLog?: 'combined' | 'json' | undefined
-  /** true: as the backends allow. A time: also that long where they say nothing. */
-  readonly cache?: boolean | string | undefined
-  /** Request headers that identify a visitor, besides the common ones. Such requests get only public responses from the cache. A path adds to the list around it. */
-  readonly credentialHeaders?: ReadonlyArray<string> | undefined
-  /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
-  readonly cacheShared?: boolean | undefined
-  /** Rate limits of the site or of a path, counted over all gateways. */
-  readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
-  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 33 if nginx's limits are raised; 100 for the only site. */
-  readonly connectionShare?: number | false | undefined
-  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 90, applied only when space is short. */
-  readonly diskShare?: number | false | undefined
-  /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
-  readonly cacheSize?: string | undefined
-  readonly maintenance?: SiteRuleMaintenance | undefined
-  readonly paths?: ReadonlyArray<{
-    /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
-    readonly path?: string | undefined
-    /** Only this very path. */
-    readonly exact?: boolean | undefined
-    /** Only paths that end with one of these. The first entry that matches wins. */
-    readonly suffixes?: ReadonlyArray<string> | undefined
-    /** Only paths in which this regular expression matches. The first entry that matches wins. */
-    readonly pattern?: string | undefined
-    /** The backends get the rest of the path. */
-    readonly strip?: boolean | undefined
-    /** With strip: the path is not put before the backends' redirects and cookie paths. */
-    readonly keepRedirects?: boolean | undefined
-    /** With strip: the backends get the normalised path, with / for %2F and for //. */
-    readonly normalizePath?: boolean | undefined
-    /** Serve this path instead; $1 is the pattern's first group, or the rest of the path. */
-    readonly rewrite?: string | undefined
-    /** The suffixes or the pattern ignore case. */
-    readonly ignoreCase?: boolean | undefined
-    /** Only X-Accel-Redirect, rewrites and error pages reach this path and those below it. */
-    readonly internal?: boolean | undefined
-    /** The path inherits no access rules. */
-    readonly public?: boolean | undefined
-    /** A pool that exists. */
-    readonly pool?: string | undefined
-    /** Of the backends. Default: http. */
-    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
-    readonly serverTls?: SiteRuleServerTls | undefined
-    /** Serve what this deployed state machine lists as public. */
-    readonly machine?: string | undefined
-    /** Redirect to this URL or path. */
-    readonly redirect?: string | undefined
-    /** The status of the redirect. Default: 301. */
-    readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-    /** Append the rest of the path to the redirect. */
-    readonly keepPath?: boolean | undefined
-    /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
-    readonly directory?: string | undefined
-    /** The file to serve for paths that have no file, such as /index.html. */
-    readonly fallback?: string | undefined
-    /** A directory also serves the source of scripts, such as .php files. Default: off. */
-    readonly serveScripts?: boolean | undefined
-    /** With html, /about finds about.html. */
-    readonly extensions?: ReadonlyArray<string> | undefined
-    /** A folder without index.html shows the names of its files. Default: off. */
-    readonly listing?: boolean | undefined
-    /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
-    readonly precompressed?: boolean | undefined
-    /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
-    readonly followLinks?: boolean | undefined
-    readonly respond?: SiteRuleRespond | undefined
-    /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
-    readonly methods?: ReadonlyArray<string> | undefined
-    /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
-    readonly denyUserAgents?: ReadonlyArray<string> | undefined
-    /** By status: the path of the site that is sent as its page. */
-    readonly errorPages?: Readonly<Record<string, string>> | undefined
-    /** The error pages also replace the backends' own error responses. Default: off. */
-    readonly interceptErrors?: boolean | undefined
-    /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
-    readonly scripts?: ReadonlyArray<string> | undefined
-    /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
-    readonly frontController?: string | false | undefined
-    /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
-    readonly phpRoot?: string | undefined
-    /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
-    readonly params?: Readonly<Record<string, string>> | undefined
-    /** A path inherits each kind of rule that it does not set, and deny lists add up. On a path, {} lets everybody in. */
-    readonly access?: SiteRuleAccess | undefined
-    /** For responses. They replace the backends'; empty removes. */
-    readonly headers?: Readonly<Record<string, string>> | undefined
-    /** For the backends; empty removes. */
-    readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-    /** For responses: headers with a value from the request. */
-    readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-    /** For the backends: headers with a value from the request. */
-    readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-    /** Cache-Control for all responses but errors; a backend's private or no-store stays. */
-    readonly cacheControl?: string | undefined
-    /** Which other origins' pages may read responses. nginx answers preflights. */
-    readonly cors?: SiteRuleCors | undefined
-    /** Protocols to which a client may upgrade, besides websocket; never h2c. */
-    readonly upgrades?: ReadonlyArray<string> | undefined
-    /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: replace, except from a trusted proxy. */
-    readonly forwardedFor?: 'append' | 'replace' | undefined
-    /** Replaces the start of the backends' Location and Refresh headers. */
-    readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
-    /** Attributes for the cookies of the backends, by name; *: for all. */
-    readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-    /** Largest body of a request; 0: any. A state machine takes 512k by default, and at most 8m. Default: 100m. */
-    readonly bodySize?: string | undefined
-    /** How long to wait for data from a backend. Default: 1h. */
-    readonly timeout?: string | undefined
-    /** How long to wait for a connection to a backend. Default: 2s. */
-    readonly connectTimeout?: string | undefined
-    /** Compress text with gzip. Default: on. */
-    readonly compress?: boolean | undefined
-    /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
-    readonly bufferRequests?: boolean | undefined
-    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
-    readonly bufferResponses?: boolean | undefined
-    /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
-    readonly connectionsPerClient?: number | false | undefined
-    /** Write query strings to the access log, also that of Referer. Default: on. */
-    readonly logQuery?: boolean | undefined
-    /** true: as the backends allow. A time: also that long where they say nothing. */
-    readonly cache?: boolean | string | undefined
-    /** Request headers that identify a visitor, besides the common ones. Such requests get only public responses from the cache. A path adds to the list around it. */
-    readonly credentialHeaders?: ReadonlyArray<string> | undefined
-    /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
-    readonly cacheShared?: boolean | undefined
-  }> | undefined
-  /** The release whose defaults the site has. A stored site without the field has those of 1.3. A write without it keeps the stored value, and gives a new site 1.4. */
-  readonly defaults?: '1.3' | '1.4' | undefined
-}
-
-/** The backends to which a location passes its requests. */
-type PoolRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** only the gateways of this group apply it */
-  readonly group?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: AllowRuleApplied | undefined
-  /** the listed backends; registered backends are stored separately */
-  readonly servers: ReadonlyArray<PoolRuleInputServers>
-  readonly check?: {
-    readonly path: string
-    readonly host?: string | undefined
-    readonly tls?: boolean | undefined
-    /** the status that passes; default: 200 to 399 */
-    readonly status?: number | undefined
-    readonly intervalMs?: number | undefined
-    readonly timeoutMs?: number | undefined
-    readonly fall?: number | undefined
-    readonly rise?: number | undefined
-    /** default: the backend's port */
-    readonly port?: number | undefined
-  } | undefined
-  /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
-  readonly balance?: string | undefined
-  /** A backend that is new or back reaches its weight within this time. */
-  readonly slowStartMs?: number | undefined
-  /** no longer needed: nginx always connects to the backends itself */
-  readonly relay?: boolean | undefined
-  /** set by the agent: the old backends, which serve until the new host names are resolved */
-  readonly previous?: ReadonlyArray<PoolRuleInputServers> | undefined
-  /** the site that owns this pool; a write without this field keeps the stored value */
-  readonly site?: string | undefined
-  /** set by the agent: in a sticky pool, hides the backends' addresses in the cookie; in a pool with a hash, marks that it uses nginx's consistent hash */
-  readonly salt?: string | undefined
-}
-
-/** The backends that have registered themselves in a pool: see /v1/pools/register. */
 type RegisteredRuleInput = {
   readonly off?: boolean | undefined
   readonly dryRun?: boolean | undefined
@@ -1392,6 +817,22 @@ type LimitRuleInput = {
   readonly serial?: number | undefined
 }
 
+/** Exempts a network from the deny list, rate limits and maintenance. */
+type AllowRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** name of the imported list that has the rule */
+  readonly source?: string | undefined
+  /** confirms that 0.0.0.0/0 or ::/0 is meant */
+  readonly everyone?: boolean | undefined
+}
+
 /** Gives cached pages a new cache key. */
 type PurgeRuleInput = {
   readonly off?: boolean | undefined
@@ -1404,6 +845,27 @@ type PurgeRuleInput = {
   readonly applied?: AllowRuleApplied | undefined
   /** part of the cache key; the leader chooses it at each write */
   readonly generation?: number | undefined
+}
+
+/** Adds headers to the responses to matching requests. */
+type HeaderRule = {
+  /** values by name; $1 to $9 are captures, $0 is the whole path */
+  readonly headers: Readonly<Record<string, string>>
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** name of the imported list that has the rule */
+  readonly source?: string | undefined
+  readonly ignoreCase?: boolean | undefined
+  /** of the matching rules, the one with the lowest order wins; default: after all others */
+  readonly order?: number | undefined
+  /** set by the leader: a pattern with http:// and a host name without a dot applies only to HTTP */
+  readonly httpOnly?: boolean | undefined
 }
 
 /** Redirects matching requests. */
@@ -1438,6 +900,23 @@ type GuardRequestInput = {
   readonly confirm?: boolean | undefined
 }
 
+type PoolRuleCheckFields = {
+  readonly path: string
+  readonly host?: string | undefined
+  readonly tls?: boolean | undefined
+  /** the status that passes; default: 200 to 399 */
+  readonly status?: number | undefined
+  /** default: the backend's port */
+  readonly port?: number | undefined
+}
+
+type PoolRuleInputCheckFields = {
+  readonly intervalMs?: number | undefined
+  readonly timeoutMs?: number | undefined
+  readonly fall?: number | undefined
+  readonly rise?: number | undefined
+}
+
 type CertificatesIssue = {
   readonly names?: ReadonlyArray<string> | undefined
   /** In place of `names`: a store key whose value lists the host names. */
@@ -1453,278 +932,12 @@ type CertificatesIssue = {
   readonly profile?: string | undefined
 }
 
-type SiteSpecInput = {
-  /** Keep the site, but do not serve it. */
-  readonly off?: boolean | undefined
-  /** Remove the site at this time, as ISO 8601. */
-  readonly expires?: string | undefined
-  /** A note for operators. */
-  readonly reason?: string | undefined
-  /** Only the gateways of this group serve it. */
-  readonly group?: string | undefined
-  /** Further names, wildcards too. */
-  readonly aliases?: ReadonlyArray<string> | undefined
-  /** Where the certificate comes from. off: only HTTP. Default: auto. */
-  readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
-  readonly acme?: SiteRuleAcme | undefined
-  /** Serve HTTP too, instead of redirecting to HTTPS. */
-  readonly keepHttp?: boolean | undefined
-  /** Further ports; with TLS unless the site has none. */
-  readonly ports?: ReadonlyArray<number> | undefined
-  /** Also serve host names that match no other site or server block. */
-  readonly catchAll?: boolean | undefined
-  /** Also serve HTTP/3, where nginx has it. */
-  readonly http3?: boolean | undefined
-  /** Visitors identify themselves with a certificate. */
-  readonly clientCertificates?: SiteRuleClientCertificates | undefined
-  /** Pass TCP connections on this port to the backends, and serve no HTTP. tls is then off by default. */
-  readonly tcp?: number | undefined
-  /** Pass UDP datagrams on this port to the backends. After each reload of nginx, a backend sees its clients at new source ports. */
-  readonly udp?: number | undefined
-  /** The responses to each datagram, after which its session ends: 0 for syslog, 1 for NTP. With "any", a session ends when it is idle. Default: any; 1 on port 53. */
-  readonly udpResponses?: number | 'any' | undefined
-  /** With tcp: the backends get the client's address by the PROXY protocol. */
-  readonly proxyProtocol?: boolean | undefined
-  /** A pool that exists. */
-  readonly pool?: string | undefined
-  /** Of the backends. Default: http. */
-  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
-  readonly serverTls?: SiteRuleServerTls | undefined
-  /** Serve what this deployed state machine lists as public. */
-  readonly machine?: string | undefined
-  /** Redirect to this URL or path. */
-  readonly redirect?: string | undefined
-  /** The status of the redirect. Default: 301. */
-  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-  /** Append the rest of the path to the redirect. */
-  readonly keepPath?: boolean | undefined
-  /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
-  readonly directory?: string | undefined
-  /** The file to serve for paths that have no file, such as /index.html. */
-  readonly fallback?: string | undefined
-  /** A directory also serves the source of scripts, such as .php files. Default: off. */
-  readonly serveScripts?: boolean | undefined
-  /** With html, /about finds about.html. */
-  readonly extensions?: ReadonlyArray<string> | undefined
-  /** A folder without index.html shows the names of its files. Default: off. */
-  readonly listing?: boolean | undefined
-  /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
-  readonly precompressed?: boolean | undefined
-  /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
-  readonly followLinks?: boolean | undefined
-  readonly respond?: SiteRuleRespond | undefined
-  /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
-  readonly methods?: ReadonlyArray<string> | undefined
-  /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
-  readonly denyUserAgents?: ReadonlyArray<string> | undefined
-  /** By status: the path of the site that is sent as its page. */
-  readonly errorPages?: Readonly<Record<string, string>> | undefined
-  /** The error pages also replace the backends' own error responses. Default: off. */
-  readonly interceptErrors?: boolean | undefined
-  /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
-  readonly scripts?: ReadonlyArray<string> | undefined
-  /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
-  readonly frontController?: string | false | undefined
-  /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
-  readonly phpRoot?: string | undefined
-  /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
-  readonly params?: Readonly<Record<string, string>> | undefined
-  /** A path inherits each kind of rule that it does not set, and deny lists add up. On a path, {} lets everybody in. */
-  readonly access?: SiteSpecInputAccess | undefined
-  /** For responses. They replace the backends'; empty removes. */
-  readonly headers?: Readonly<Record<string, string>> | undefined
-  /** For the backends; empty removes. */
-  readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-  /** For responses: headers with a value from the request. */
-  readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-  /** For the backends: headers with a value from the request. */
-  readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-  /** Cache-Control for all responses but errors; a backend's private or no-store stays. */
-  readonly cacheControl?: string | undefined
-  /** Which other origins' pages may read responses. nginx answers preflights. */
-  readonly cors?: SiteRuleCors | undefined
-  /** Protocols to which a client may upgrade, besides websocket; never h2c. */
-  readonly upgrades?: ReadonlyArray<string> | undefined
-  /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: replace, except from a trusted proxy. */
-  readonly forwardedFor?: 'append' | 'replace' | undefined
-  /** Replaces the start of the backends' Location and Refresh headers. */
-  readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
-  /** Attributes for the cookies of the backends, by name; *: for all. */
-  readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-  /** Largest body of a request; 0: any. A state machine takes 512k by default, and at most 8m. Default: 100m. */
-  readonly bodySize?: string | undefined
-  /** How long to wait for data from a backend. Default: 1h. */
-  readonly timeout?: string | undefined
-  /** How long to wait for a connection to a backend. Default: 2s. */
-  readonly connectTimeout?: string | undefined
-  /** Compress text with gzip. Default: on. */
-  readonly compress?: boolean | undefined
-  /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
-  readonly bufferRequests?: boolean | undefined
-  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
-  readonly bufferResponses?: boolean | undefined
-  /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
-  readonly connectionsPerClient?: number | false | undefined
-  /** Write query strings to the access log, also that of Referer. Default: on. */
-  readonly logQuery?: boolean | undefined
-  /** Also write its requests to a rotated file of its own on each gateway: combined or json. */
-  readonly accessLog?: 'combined' | 'json' | undefined
-  /** true: as the backends allow. A time: also that long where they say nothing. */
-  readonly cache?: boolean | string | undefined
-  /** Request headers that identify a visitor, besides the common ones. Such requests get only public responses from the cache. A path adds to the list around it. */
-  readonly credentialHeaders?: ReadonlyArray<string> | undefined
-  /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
-  readonly cacheShared?: boolean | undefined
-  /** Rate limits of the site or of a path, counted over all gateways. */
-  readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
-  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 33 if nginx's limits are raised; 100 for the only site. */
-  readonly connectionShare?: number | false | undefined
-  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 90, applied only when space is short. */
-  readonly diskShare?: number | false | undefined
-  /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
-  readonly cacheSize?: string | undefined
-  readonly maintenance?: SiteRuleMaintenance | undefined
-  /** In place of a pool: backends as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves. */
-  readonly to?: ReadonlyArray<string> | undefined
-  /** Path of their health check, or tcp or udp. false: none. Default: a connection every 5 s. */
-  readonly check?: string | false | undefined
-  /** Send the health check to this port of each backend. Default: the backend's port. */
-  readonly checkPort?: number | undefined
-  /** Backends that get requests only while the others are unavailable. */
-  readonly backup?: ReadonlyArray<string> | undefined
-  /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Without it, a UDP session returns to its backend. Default: round-robin. */
-  readonly balance?: string | undefined
-  /** A backend that is new or back reaches its weight in this time. */
-  readonly slowStart?: string | undefined
-  /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each optionally with *WEIGHT. */
-  readonly php?: ReadonlyArray<string> | undefined
+type SiteSpecInput = SiteRuleFields2 & SiteRuleFields & SiteSpecInputFields & {
   /** 1.3: nginx's ciphers, unbuffered PHP and uwsgi, and inherited headers win over a path's. A stored site keeps its value. Default: 1.4. */
   readonly defaults?: '1.3' | '1.4' | undefined
-  readonly paths?: ReadonlyArray<{
+  readonly paths?: ReadonlyArray<SiteRuleFields2 & SiteRulePathsFields & SiteSpecInputFields & {
     /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
     readonly path?: string | undefined
-    /** Only this very path. */
-    readonly exact?: boolean | undefined
-    /** Only paths that end with one of these. The first entry that matches wins. */
-    readonly suffixes?: ReadonlyArray<string> | undefined
-    /** Only paths in which this regular expression matches. The first entry that matches wins. */
-    readonly pattern?: string | undefined
-    /** The backends get the rest of the path. */
-    readonly strip?: boolean | undefined
-    /** With strip: the path is not put before the backends' redirects and cookie paths. */
-    readonly keepRedirects?: boolean | undefined
-    /** With strip: the backends get the normalised path, with / for %2F and for //. */
-    readonly normalizePath?: boolean | undefined
-    /** Serve this path instead; $1 is the pattern's first group, or the rest of the path. */
-    readonly rewrite?: string | undefined
-    /** The suffixes or the pattern ignore case. */
-    readonly ignoreCase?: boolean | undefined
-    /** Only X-Accel-Redirect, rewrites and error pages reach this path and those below it. */
-    readonly internal?: boolean | undefined
-    /** The path inherits no access rules. */
-    readonly public?: boolean | undefined
-    /** A pool that exists. */
-    readonly pool?: string | undefined
-    /** Of the backends. Default: http. */
-    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
-    readonly serverTls?: SiteRuleServerTls | undefined
-    /** Serve what this deployed state machine lists as public. */
-    readonly machine?: string | undefined
-    /** Redirect to this URL or path. */
-    readonly redirect?: string | undefined
-    /** The status of the redirect. Default: 301. */
-    readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-    /** Append the rest of the path to the redirect. */
-    readonly keepPath?: boolean | undefined
-    /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
-    readonly directory?: string | undefined
-    /** The file to serve for paths that have no file, such as /index.html. */
-    readonly fallback?: string | undefined
-    /** A directory also serves the source of scripts, such as .php files. Default: off. */
-    readonly serveScripts?: boolean | undefined
-    /** With html, /about finds about.html. */
-    readonly extensions?: ReadonlyArray<string> | undefined
-    /** A folder without index.html shows the names of its files. Default: off. */
-    readonly listing?: boolean | undefined
-    /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
-    readonly precompressed?: boolean | undefined
-    /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
-    readonly followLinks?: boolean | undefined
-    readonly respond?: SiteRuleRespond | undefined
-    /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
-    readonly methods?: ReadonlyArray<string> | undefined
-    /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
-    readonly denyUserAgents?: ReadonlyArray<string> | undefined
-    /** By status: the path of the site that is sent as its page. */
-    readonly errorPages?: Readonly<Record<string, string>> | undefined
-    /** The error pages also replace the backends' own error responses. Default: off. */
-    readonly interceptErrors?: boolean | undefined
-    /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
-    readonly scripts?: ReadonlyArray<string> | undefined
-    /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
-    readonly frontController?: string | false | undefined
-    /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
-    readonly phpRoot?: string | undefined
-    /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
-    readonly params?: Readonly<Record<string, string>> | undefined
-    /** A path inherits each kind of rule that it does not set, and deny lists add up. On a path, {} lets everybody in. */
-    readonly access?: SiteSpecInputAccess | undefined
-    /** For responses. They replace the backends'; empty removes. */
-    readonly headers?: Readonly<Record<string, string>> | undefined
-    /** For the backends; empty removes. */
-    readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-    /** For responses: headers with a value from the request. */
-    readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-    /** For the backends: headers with a value from the request. */
-    readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
-    /** Cache-Control for all responses but errors; a backend's private or no-store stays. */
-    readonly cacheControl?: string | undefined
-    /** Which other origins' pages may read responses. nginx answers preflights. */
-    readonly cors?: SiteRuleCors | undefined
-    /** Protocols to which a client may upgrade, besides websocket; never h2c. */
-    readonly upgrades?: ReadonlyArray<string> | undefined
-    /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: replace, except from a trusted proxy. */
-    readonly forwardedFor?: 'append' | 'replace' | undefined
-    /** Replaces the start of the backends' Location and Refresh headers. */
-    readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
-    /** Attributes for the cookies of the backends, by name; *: for all. */
-    readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-    /** Largest body of a request; 0: any. A state machine takes 512k by default, and at most 8m. Default: 100m. */
-    readonly bodySize?: string | undefined
-    /** How long to wait for data from a backend. Default: 1h. */
-    readonly timeout?: string | undefined
-    /** How long to wait for a connection to a backend. Default: 2s. */
-    readonly connectTimeout?: string | undefined
-    /** Compress text with gzip. Default: on. */
-    readonly compress?: boolean | undefined
-    /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
-    readonly bufferRequests?: boolean | undefined
-    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
-    readonly bufferResponses?: boolean | undefined
-    /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
-    readonly connectionsPerClient?: number | false | undefined
-    /** Write query strings to the access log, also that of Referer. Default: on. */
-    readonly logQuery?: boolean | undefined
-    /** true: as the backends allow. A time: also that long where they say nothing. */
-    readonly cache?: boolean | string | undefined
-    /** Request headers that identify a visitor, besides the common ones. Such requests get only public responses from the cache. A path adds to the list around it. */
-    readonly credentialHeaders?: ReadonlyArray<string> | undefined
-    /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
-    readonly cacheShared?: boolean | undefined
-    /** In place of a pool: backends as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves. */
-    readonly to?: ReadonlyArray<string> | undefined
-    /** Path of their health check, or tcp or udp. false: none. Default: a connection every 5 s. */
-    readonly check?: string | false | undefined
-    /** Send the health check to this port of each backend. Default: the backend's port. */
-    readonly checkPort?: number | undefined
-    /** Backends that get requests only while the others are unavailable. */
-    readonly backup?: ReadonlyArray<string> | undefined
-    /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Without it, a UDP session returns to its backend. Default: round-robin. */
-    readonly balance?: string | undefined
-    /** A backend that is new or back reaches its weight in this time. */
-    readonly slowStart?: string | undefined
-    /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each optionally with *WEIGHT. */
-    readonly php?: ReadonlyArray<string> | undefined
   }> | undefined
 }
 
@@ -1812,8 +1025,244 @@ type SiteChangedLacking = {
   readonly others?: number | undefined
 }
 
-type SiteStatus = {
+type SiteStatus = SiteInfoFields & {
   readonly name: string
+}
+
+type AllowRuleApplied = {
+  readonly file: string
+  readonly digest: string
+}
+
+type ProxyRuleFields = {
+  /** addresses and networks of the proxies */
+  readonly from: ReadonlyArray<string>
+  /** the source of the visitor's scheme: a header's name; http or https for all requests; own for the scheme of the proxy's connection to nginx; or port, which means https if the PROXY protocol reports port 443. Default: X-Forwarded-Proto, or port with proxy_protocol */
+  readonly scheme?: string | undefined
+  /** the header with the visitor's host, for proxies that change Host */
+  readonly hostHeader?: string | undefined
+  /** the header with the visitor's port, for proxies that change the port in Host */
+  readonly portHeader?: string | undefined
+}
+
+type SiteRuleFields2 = {
+  /** A pool that exists. */
+  readonly pool?: string | undefined
+  /** Of the backends. Default: http. */
+  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
+  readonly serverTls?: SiteRuleServerTls | undefined
+  /** Serve what this deployed state machine lists as public. */
+  readonly machine?: string | undefined
+  /** Redirect to this URL or path. */
+  readonly redirect?: string | undefined
+  /** The status of the redirect. Default: 301. */
+  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
+  /** Append the rest of the path to the redirect. */
+  readonly keepPath?: boolean | undefined
+  /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
+  readonly directory?: string | undefined
+  /** The file to serve for paths that have no file, such as /index.html. */
+  readonly fallback?: string | undefined
+  /** A directory also serves the source of scripts, such as .php files. Default: off. */
+  readonly serveScripts?: boolean | undefined
+  /** With html, /about finds about.html. */
+  readonly extensions?: ReadonlyArray<string> | undefined
+  /** A folder without index.html shows the names of its files. Default: off. */
+  readonly listing?: boolean | undefined
+  /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
+  readonly precompressed?: boolean | undefined
+  /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
+  readonly followLinks?: boolean | undefined
+  readonly respond?: SiteRuleRespond | undefined
+  /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
+  readonly methods?: ReadonlyArray<string> | undefined
+  /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
+  readonly denyUserAgents?: ReadonlyArray<string> | undefined
+  /** By status: the path of the site that is sent as its page. */
+  readonly errorPages?: Readonly<Record<string, string>> | undefined
+  /** The error pages also replace the backends' own error responses. Default: off. */
+  readonly interceptErrors?: boolean | undefined
+  /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
+  readonly scripts?: ReadonlyArray<string> | undefined
+  /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
+  readonly frontController?: string | false | undefined
+  /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
+  readonly phpRoot?: string | undefined
+  /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
+  readonly params?: Readonly<Record<string, string>> | undefined
+  /** For responses. They replace the backends'; empty removes. */
+  readonly headers?: Readonly<Record<string, string>> | undefined
+  /** For the backends; empty removes. */
+  readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+  /** For responses: headers with a value from the request. */
+  readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+  /** For the backends: headers with a value from the request. */
+  readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+  /** Cache-Control for all responses but errors; a backend's private or no-store stays. */
+  readonly cacheControl?: string | undefined
+  /** Which other origins' pages may read responses. nginx answers preflights. */
+  readonly cors?: SiteRuleCors | undefined
+  /** Protocols to which a client may upgrade, besides websocket; never h2c. */
+  readonly upgrades?: ReadonlyArray<string> | undefined
+  /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: replace, except from a trusted proxy. */
+  readonly forwardedFor?: 'append' | 'replace' | undefined
+  /** Replaces the start of the backends' Location and Refresh headers. */
+  readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
+  /** Attributes for the cookies of the backends, by name; *: for all. */
+  readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
+  /** Largest body of a request; 0: any. A state machine takes 512k by default, and at most 8m. Default: 100m. */
+  readonly bodySize?: string | undefined
+  /** How long to wait for data from a backend. Default: 1h. */
+  readonly timeout?: string | undefined
+  /** How long to wait for a connection to a backend. Default: 2s. */
+  readonly connectTimeout?: string | undefined
+  /** Compress text with gzip. Default: on. */
+  readonly compress?: boolean | undefined
+  /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
+  readonly bufferRequests?: boolean | undefined
+  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
+  readonly bufferResponses?: boolean | undefined
+  /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
+  readonly connectionsPerClient?: number | false | undefined
+  /** Write query strings to the access log, also that of Referer. Default: on. */
+  readonly logQuery?: boolean | undefined
+  /** true: as the backends allow. A time: also that long where they say nothing. */
+  readonly cache?: boolean | string | undefined
+  /** Request headers that identify a visitor, besides the common ones. Such requests get only public responses from the cache. A path adds to the list around it. */
+  readonly credentialHeaders?: ReadonlyArray<string> | undefined
+  /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
+  readonly cacheShared?: boolean | undefined
+}
+
+type SiteRuleFields = {
+  /** Keep the site, but do not serve it. */
+  readonly off?: boolean | undefined
+  /** Remove the site at this time, as ISO 8601. */
+  readonly expires?: string | undefined
+  /** A note for operators. */
+  readonly reason?: string | undefined
+  /** Only the gateways of this group serve it. */
+  readonly group?: string | undefined
+  /** Further names, wildcards too. */
+  readonly aliases?: ReadonlyArray<string> | undefined
+  /** Where the certificate comes from. off: only HTTP. Default: auto. */
+  readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
+  readonly acme?: SiteRuleAcme | undefined
+  /** Serve HTTP too, instead of redirecting to HTTPS. */
+  readonly keepHttp?: boolean | undefined
+  /** Further ports; with TLS unless the site has none. */
+  readonly ports?: ReadonlyArray<number> | undefined
+  /** Also serve host names that match no other site or server block. */
+  readonly catchAll?: boolean | undefined
+  /** Also serve HTTP/3, where nginx has it. */
+  readonly http3?: boolean | undefined
+  /** Visitors identify themselves with a certificate. */
+  readonly clientCertificates?: SiteRuleClientCertificates | undefined
+  /** Pass TCP connections on this port to the backends, and serve no HTTP. tls is then off by default. */
+  readonly tcp?: number | undefined
+  /** Pass UDP datagrams on this port to the backends. After each reload of nginx, a backend sees its clients at new source ports. */
+  readonly udp?: number | undefined
+  /** The responses to each datagram, after which its session ends: 0 for syslog, 1 for NTP. With "any", a session ends when it is idle. Default: any; 1 on port 53. */
+  readonly udpResponses?: number | 'any' | undefined
+  /** With tcp: the backends get the client's address by the PROXY protocol. */
+  readonly proxyProtocol?: boolean | undefined
+  /** Also write its requests to a rotated file of its own on each gateway: combined or json. */
+  readonly accessLog?: 'combined' | 'json' | undefined
+  /** Rate limits of the site or of a path, counted over all gateways. */
+  readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
+  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 33 if nginx's limits are raised; 100 for the only site. */
+  readonly connectionShare?: number | false | undefined
+  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 90, applied only when space is short. */
+  readonly diskShare?: number | false | undefined
+  /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
+  readonly cacheSize?: string | undefined
+  readonly maintenance?: SiteRuleMaintenance | undefined
+}
+
+type SiteRuleAccess = {
+  /** Admit only these addresses and networks. */
+  readonly allow?: ReadonlyArray<string> | undefined
+  /** Refuse these addresses and networks. */
+  readonly deny?: ReadonlyArray<string> | undefined
+  /** Basic authentication: the hash of each password, as in a htpasswd file. */
+  readonly users?: Readonly<Record<string, string>> | undefined
+  readonly service?: SiteRuleAccessService | undefined
+  /** any: an allowed address or a password is enough. Default: all. */
+  readonly satisfy?: 'all' | 'any' | undefined
+}
+
+type SiteRulePathsFields = {
+  /** Only this very path. */
+  readonly exact?: boolean | undefined
+  /** Only paths that end with one of these. The first entry that matches wins. */
+  readonly suffixes?: ReadonlyArray<string> | undefined
+  /** Only paths in which this regular expression matches. The first entry that matches wins. */
+  readonly pattern?: string | undefined
+  /** The backends get the rest of the path. */
+  readonly strip?: boolean | undefined
+  /** With strip: the path is not put before the backends' redirects and cookie paths. */
+  readonly keepRedirects?: boolean | undefined
+  /** With strip: the backends get the normalised path, with / for %2F and for //. */
+  readonly normalizePath?: boolean | undefined
+  /** Serve this path instead; $1 is the pattern's first group, or the rest of the path. */
+  readonly rewrite?: string | undefined
+  /** The suffixes or the pattern ignore case. */
+  readonly ignoreCase?: boolean | undefined
+  /** Only X-Accel-Redirect, rewrites and error pages reach this path and those below it. */
+  readonly internal?: boolean | undefined
+  /** The path inherits no access rules. */
+  readonly public?: boolean | undefined
+}
+
+type PoolRuleFields = {
+  /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
+  readonly balance?: string | undefined
+  /** A backend that is new or back reaches its weight within this time. */
+  readonly slowStartMs?: number | undefined
+  /** no longer needed: nginx always connects to the backends itself */
+  readonly relay?: boolean | undefined
+  /** the site that owns this pool; a write without this field keeps the stored value */
+  readonly site?: string | undefined
+  /** set by the agent: in a sticky pool, hides the backends' addresses in the cookie; in a pool with a hash, marks that it uses nginx's consistent hash */
+  readonly salt?: string | undefined
+}
+
+type PoolRuleServers = {
+  readonly address: string
+  readonly weight: number
+  readonly state: 'up' | 'drain' | 'down'
+  /** a backup gets requests only while no other backend can take them */
+  readonly backup?: boolean | undefined
+}
+
+type PoolRuleInputServers = {
+  readonly address: string
+  readonly weight?: number | undefined
+  readonly state?: 'up' | 'drain' | 'down' | undefined
+  /** a backup gets requests only while no other backend can take them */
+  readonly backup?: boolean | undefined
+}
+
+type SiteSpecInputFields = {
+  /** A path inherits each kind of rule that it does not set, and deny lists add up. On a path, {} lets everybody in. */
+  readonly access?: SiteSpecInputAccess | undefined
+  /** In place of a pool: backends as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves. */
+  readonly to?: ReadonlyArray<string> | undefined
+  /** Path of their health check, or tcp or udp. false: none. Default: a connection every 5 s. */
+  readonly check?: string | false | undefined
+  /** Send the health check to this port of each backend. Default: the backend's port. */
+  readonly checkPort?: number | undefined
+  /** Backends that get requests only while the others are unavailable. */
+  readonly backup?: ReadonlyArray<string> | undefined
+  /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Without it, a UDP session returns to its backend. Default: round-robin. */
+  readonly balance?: string | undefined
+  /** A backend that is new or back reaches its weight in this time. */
+  readonly slowStart?: string | undefined
+  /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each optionally with *WEIGHT. */
+  readonly php?: ReadonlyArray<string> | undefined
+}
+
+type SiteInfoFields = {
   /** The name and the aliases. */
   readonly names: ReadonlyArray<string>
   /** Where its requests go, in one line. */
@@ -1831,29 +1280,6 @@ type SiteStatus = {
   readonly machines?: ReadonlyArray<string> | undefined
   readonly certificate: SiteCertificate
   readonly gateways: SiteInfoGateways
-}
-
-type AllowRuleApplied = {
-  readonly file: string
-  readonly digest: string
-}
-
-type SiteRuleAcme = {
-  /** The ACME directory of the CA. Default: the cluster's, or Let's Encrypt. */
-  readonly directory?: string | undefined
-  /** Roots of that directory's own certificate, as PEM. */
-  readonly ca?: string | undefined
-  /** Contact address for the CA. */
-  readonly email?: string | undefined
-  /** Validate the names with DNS challenges, as is always done for wildcards. */
-  readonly dns?: boolean | undefined
-}
-
-type SiteRuleClientCertificates = {
-  /** Visitors need a certificate from one of these roots, as PEM. */
-  readonly ca: string
-  /** Also let in visitors without a certificate; the backend decides. */
-  readonly optional?: boolean | undefined
 }
 
 type SiteRuleServerTls = {
@@ -1874,18 +1300,6 @@ type SiteRuleRespond = {
   readonly type?: string | undefined
 }
 
-type SiteRuleAccess = {
-  /** Admit only these addresses and networks. */
-  readonly allow?: ReadonlyArray<string> | undefined
-  /** Refuse these addresses and networks. */
-  readonly deny?: ReadonlyArray<string> | undefined
-  /** Basic authentication: the hash of each password, as in a htpasswd file. */
-  readonly users?: Readonly<Record<string, string>> | undefined
-  readonly service?: SiteRuleAccessService | undefined
-  /** any: an allowed address or a password is enough. Default: all. */
-  readonly satisfy?: 'all' | 'any' | undefined
-}
-
 type SiteRuleCors = {
   /** *: all. Empty: a path leaves CORS to its backends. */
   readonly origins: ReadonlyArray<string>
@@ -1899,6 +1313,24 @@ type SiteRuleCors = {
   readonly credentials?: boolean | undefined
   /** How long a browser may keep the response to a preflight. Default: 10m. */
   readonly maxAge?: string | undefined
+}
+
+type SiteRuleAcme = {
+  /** The ACME directory of the CA. Default: the cluster's, or Let's Encrypt. */
+  readonly directory?: string | undefined
+  /** Roots of that directory's own certificate, as PEM. */
+  readonly ca?: string | undefined
+  /** Contact address for the CA. */
+  readonly email?: string | undefined
+  /** Validate the names with DNS challenges, as is always done for wildcards. */
+  readonly dns?: boolean | undefined
+}
+
+type SiteRuleClientCertificates = {
+  /** Visitors need a certificate from one of these roots, as PEM. */
+  readonly ca: string
+  /** Also let in visitors without a certificate; the backend decides. */
+  readonly optional?: boolean | undefined
 }
 
 type SiteRuleLimits = {
@@ -1920,20 +1352,13 @@ type SiteRuleMaintenance = {
   readonly except?: ReadonlyArray<string> | undefined
 }
 
-type PoolRuleServers = {
-  readonly address: string
-  readonly weight: number
-  readonly state: 'up' | 'drain' | 'down'
-  /** a backup gets requests only while no other backend can take them */
-  readonly backup?: boolean | undefined
-}
-
-type PoolRuleInputServers = {
-  readonly address: string
-  readonly weight?: number | undefined
-  readonly state?: 'up' | 'drain' | 'down' | undefined
-  /** a backup gets requests only while no other backend can take them */
-  readonly backup?: boolean | undefined
+type SiteRuleAccessService = {
+  /** It answers 2xx to let a request in, else 401 or 403. A deployed state machine, machine:NAME/PATH, may also answer 429, and PATH may name a public command or query. */
+  readonly url: string
+  /** Headers of its response to pass to the backends. */
+  readonly headers?: ReadonlyArray<string> | undefined
+  /** Redirect visitors here if that service responds with 401. */
+  readonly signIn?: string | undefined
 }
 
 type SiteSpecInputAccess = SiteRuleAccess & {
@@ -1992,13 +1417,4 @@ type SiteInfoGateways = {
   readonly hasEdges?: true | undefined
   /** Only the gateways of this group are counted. */
   readonly group?: string | undefined
-}
-
-type SiteRuleAccessService = {
-  /** It answers 2xx to let a request in, else 401 or 403. A deployed state machine, machine:NAME/PATH, may also answer 429, and PATH may name a public command or query. */
-  readonly url: string
-  /** Headers of its response to pass to the backends. */
-  readonly headers?: ReadonlyArray<string> | undefined
-  /** Redirect visitors here if that service responds with 401. */
-  readonly signIn?: string | undefined
 }
