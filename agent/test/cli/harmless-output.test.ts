@@ -169,7 +169,7 @@ t.test('no command writes past the streams of its context', async t => {
     './backup/storage/s3.ts',
     './lib/os/whole-output.ts',
     // No command: the agent passes on the stderr that a module's process would otherwise inherit.
-    './machines/agent/processes/error-output.ts',
+    './machines/agent/processes/machine-process.ts',
     // This prints nothing: it masks secrets in what a module writes.
     './machines/process/secrets.ts',
     // These four make the streams of the context, or belong to the agent and the relay.

@@ -3,7 +3,7 @@ import { fstatSync, readlinkSync, writeSync } from 'node:fs'
 import t from 'tap'
 import { privateTmpPath } from '../../src/lib/os/temporary-directory.ts'
 import { NoteFile } from '../../src/machines/agent/processes/note-file.ts'
-import { Culprits } from '../../src/machines/agent/requests/culprits.ts'
+import { Culprits } from '../../src/machines/agent/requests/requests.ts'
 
 t.test('a note is checked and bounded', async t => {
   for (const [text, handler] of [

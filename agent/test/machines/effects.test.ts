@@ -1,6 +1,6 @@
 /** A repeated command does not reach the network. Each timer and call is noticed, also by a function that a state machine has kept. */
 import t from 'tap'
-import { effectsInSource } from '../../src/machines/process/memory/source-effects.ts'
+import { effectsInSource } from '../../src/machines/process/memory/warnings.ts'
 import { evaluate } from './evaluate.ts'
 
 const EFFECTS = {

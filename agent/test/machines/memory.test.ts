@@ -206,7 +206,7 @@ t.test('F7: a forced replay halts, unless a later mark confirms its state', asyn
     tell: /^command 1 \(tell\) of \S+$/,
     'tell mark tell': /^command 2 \(tell\) of \S+$/,
     'keep mark': /^the state after command 1$/,
-    'tell tell tell tell keep mark': /command 3 \(tell\) of \S+, and 2 more$/,
+    'tell tell tell tell keep mark': /command 3 \(tell\) of \S+ and 2 more$/,
   }
   for (const [steps, halt] of Object.entries(HALTS)) {
     const host = new Host({ state: () => ({ list: [] }), commands })

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { inspect } from 'node:util'
 import t from 'tap'
 import { readEnvFile } from '../../src/machines/cli/env-file.ts'
-import { maskOf } from '../../src/machines/process/mask.ts'
+import { maskOf } from '../../src/machines/process/secrets.ts'
 
 const file = join(t.testdir(), '.env')
 

@@ -4,7 +4,7 @@ import { PassThrough } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import t from 'tap'
 import { until } from '../../../scripts/lib/until.ts'
-import { sendBody } from '../../src/machines/agent/requests/streams/send-body.ts'
+import { sendBody } from '../../src/machines/agent/entries/client-replies.ts'
 import { Streams } from '../../src/machines/agent/requests/streams/streams.ts'
 
 /** A client that has the head of its response. */

@@ -1,19 +1,16 @@
-/** A token of SQL, as detailed as the rules in statement-rules.ts need it. */
-export type Token = TokenContent & {
-  /** place of its first character in the text */
-  readonly start: number
-}
-
-type TokenContent =
-  /**
-   * A keyword or a name in lower case, without quotes. Strings are words too, because SQLite
-   * accepts them in the place of names.
-   */
+/** A token of SQL, as detailed as the rules in statement-rules.ts need it. `start` is the place of its first character in the text. */
+export type Token = { readonly start: number } /**
+ * A keyword or a name in lower case, without quotes. Strings are words too, because SQLite
+ * accepts them in the place of names.
+ */ & (
   | { readonly kind: 'word'; readonly word: string; readonly quoted: boolean }
   /** one character: an operator, a parenthesis, a comma */
   | { readonly kind: 'sign'; readonly sign: string }
   /** a number or a parameter */
   | { readonly kind: 'value' }
+)
+
+export type Tokens = readonly Token[]
 
 /** SQLite's white space. JavaScript's \s has more characters. */
 const SPACE = /^[ \t\n\f\r\uFEFF]+/
@@ -29,7 +26,7 @@ const VALUE = /^(?:[0-9][A-Za-z0-9_.]*|[?:@#$][A-Za-z0-9_$:\u0080-\uFFFF]*)/
  * Tokens of the last statements. Programs repeat a few statements with other parameters, and each is
  * needed when it is checked, decided and executed.
  */
-const recent = new Map<string, readonly Token[] | null>()
+const recent = new Map<string, Tokens | null>()
 const RECENT_MAX = 100
 const RECENT_LENGTH_MAX = 10_000
 
@@ -38,7 +35,7 @@ const RECENT_LENGTH_MAX = 10_000
  * a forbidden name must not be hidden in what looks like a string or a comment here.
  * @returns null if a quote is not closed
  */
-export function tokenize(sql: string): readonly Token[] | null {
+export function tokenize(sql: string): Tokens | null {
   const known = recent.get(sql)
   if (known !== undefined) return known
   const tokens = split(sql)
@@ -52,7 +49,7 @@ export function tokenize(sql: string): readonly Token[] | null {
 /** The keyword with which a statement begins, in lower case. Takes no longer for a long statement. */
 export function firstWord(sql: string): string | null {
   const [first] = recent.get(sql) ?? split(sql, 1) ?? []
-  return first?.kind === 'word' && !first.quoted ? first.word : null
+  return keywordOf(first) || null
 }
 
 /** The place of the first token, after white space and comments. */
@@ -60,7 +57,7 @@ export function startOf(sql: string): number {
   return split(sql, 1)?.[0]?.start ?? 0
 }
 
-function split(sql: string, tokensMax = Number.POSITIVE_INFINITY): readonly Token[] | null {
+function split(sql: string, tokensMax = Number.POSITIVE_INFINITY): Tokens | null {
   const tokens: Token[] = []
   for (let rest = sql; rest !== '' && tokens.length < tokensMax;) {
     const skipped = (SPACE.exec(rest) ?? LINE_COMMENT.exec(rest) ?? COMMENT.exec(rest))?.[0]
@@ -68,40 +65,40 @@ function split(sql: string, tokensMax = Number.POSITIVE_INFINITY): readonly Toke
       rest = rest.slice(skipped.length)
       continue
     }
-    const next = firstToken(rest)
+    const next = firstToken(rest, sql.length - rest.length)
     if (next === null) return null
-    tokens.push({ start: sql.length - rest.length, ...next.token })
-    rest = rest.slice(next.length)
+    const [token, length] = next
+    tokens.push(token)
+    rest = rest.slice(length)
   }
   return tokens
 }
 
-function firstToken(
-  text: string,
-): { readonly token: TokenContent; readonly length: number } | null {
+function firstToken(text: string, start: number): [token: Token, length: number] | null {
+  const sign = text[0] ?? ''
   const quoted = QUOTED.exec(text)
   if (quoted !== null) {
     const [whole, ...groups] = quoted
     const content = groups.find(group => group !== undefined) ?? ''
-    const token: TokenContent = {
-      kind: 'word',
-      word: unquote(content, whole[0] ?? ''),
-      quoted: true,
-    }
-    return { token, length: whole.length }
+    const word = content.replaceAll(sign + sign, sign).toLowerCase()
+    return [{ start, kind: 'word', word, quoted: true }, whole.length]
   }
   const word = WORD.exec(text)?.[0]
-  if (word !== undefined) {
-    return { token: { kind: 'word', word: word.toLowerCase(), quoted: false }, length: word.length }
-  }
+  if (word !== undefined)
+    return [{ start, kind: 'word', word: word.toLowerCase(), quoted: false }, word.length]
   const value = VALUE.exec(text)?.[0]
-  if (value !== undefined) return { token: { kind: 'value' }, length: value.length }
-  const sign = text[0] ?? ''
-  return `'"\`[`.includes(sign) ? null : { token: { kind: 'sign', sign }, length: 1 }
+  if (value !== undefined) return [{ start, kind: 'value' }, value.length]
+  return `'"\`[`.includes(sign) ? null : [{ start, kind: 'sign', sign }, 1]
 }
 
-function unquote(word: string, quote: string): string {
-  return word.replaceAll(quote + quote, quote).toLowerCase()
+/** The word in lower case, with or without quotes; '' for any other token. */
+export function wordOf(token: Token | undefined): string {
+  return token?.kind === 'word' ? token.word : ''
+}
+
+/** Returns '' for anything but a word without quotes. */
+export function keywordOf(token: Token | undefined): string {
+  return token?.kind === 'word' && !token.quoted ? token.word : ''
 }
 
 export function isWord(token: Token | undefined, word: string): boolean {
@@ -113,31 +110,34 @@ export function isSign(token: Token | undefined, sign: string): boolean {
 }
 
 /** Whether a statement is a CREATE, DROP or ALTER. */
-export function changesSchema([first]: readonly Token[]): boolean {
+export function changesSchema([first]: Tokens): boolean {
   return isWord(first, 'create') || isWord(first, 'drop') || isWord(first, 'alter')
 }
 
 /** The name at this place, in lower case and without the `main.` before it. */
-export function nameAt(tokens: readonly Token[], at: number): string | null {
+export function nameAt(tokens: Tokens, at: number): string | null {
   const name = tokens[isSign(tokens[at + 1], '.') ? at + 2 : at]
   return name?.kind === 'word' ? name.word : null
 }
 
 /** The names that follow any of these keywords. */
-export function namesAfter(tokens: readonly Token[], keywords: readonly string[]): string[] {
+export function namesAfter(tokens: Tokens, keywords: readonly string[]): string[] {
   const names: string[] = []
   for (const [at, token] of tokens.entries()) {
-    const isKeyword = token.kind === 'word' && keywords.includes(token.word)
-    const name = isKeyword ? nameAt(tokens, at + 1) : null
+    const name = keywords.includes(wordOf(token)) ? nameAt(tokens, at + 1) : null
     if (name !== null) names.push(name)
   }
   return names
 }
 
-/** The table of a DROP TABLE, in lower case; null for other statements. */
-export function droppedTable(tokens: readonly Token[]): string | null {
-  if (!isWord(tokens[0], 'drop') || !isWord(tokens[1], 'table')) return null
+/** The name after `DROP TYPE [IF EXISTS]` or `ALTER TABLE`, in lower case. */
+export function objectName(tokens: Tokens): string | null {
   return nameAt(tokens, isWord(tokens[2], 'if') && isWord(tokens[3], 'exists') ? 4 : 2)
+}
+
+/** The table of a DROP TABLE, in lower case; null for other statements. */
+export function droppedTable(tokens: Tokens): string | null {
+  return isWord(tokens[0], 'drop') && isWord(tokens[1], 'table') ? objectName(tokens) : null
 }
 
 /**
@@ -147,13 +147,13 @@ export function droppedTable(tokens: readonly Token[]): string | null {
 export interface CommonTableExpression {
   readonly name: string
   /** tokens of the body, with its parentheses */
-  readonly body: readonly Token[]
+  readonly body: Tokens
   /** places of the first token and behind the last one */
   readonly from: number
   readonly to: number
 }
 
-export function commonTableExpressions(tokens: readonly Token[]): readonly CommonTableExpression[] {
+export function commonTableExpressions(tokens: Tokens): readonly CommonTableExpression[] {
   return tokens.flatMap((token, at) => {
     if (!isWord(token, 'as')) return []
     const from = nameBefore(tokens, at)
@@ -166,7 +166,7 @@ export function commonTableExpressions(tokens: readonly Token[]): readonly Commo
 }
 
 /** Place of the name in `name AS` or `name(columns) AS`. */
-function nameBefore(tokens: readonly Token[], as: number): number {
+function nameBefore(tokens: Tokens, as: number): number {
   let place = as - 1
   if (isSign(tokens[place], ')')) {
     while (place >= 0 && !isSign(tokens[place], '(')) place -= 1
@@ -176,14 +176,14 @@ function nameBefore(tokens: readonly Token[], as: number): number {
 }
 
 /** Place of the parenthesis in `AS [NOT] [MATERIALIZED] (`, or null. */
-function bodyAfter(tokens: readonly Token[], as: number): number | null {
+function bodyAfter(tokens: Tokens, as: number): number | null {
   let place = as + 1
   while (isWord(tokens[place], 'not') || isWord(tokens[place], 'materialized')) place += 1
   return isSign(tokens[place], '(') ? place : null
 }
 
 /** Place of the parenthesis that closes the one at `start`, or the number of tokens. */
-function closingParenthesis(tokens: readonly Token[], start: number): number {
+function closingParenthesis(tokens: Tokens, start: number): number {
   let depth = 0
   for (let at = start; at < tokens.length; at++) {
     if (isSign(tokens[at], '(')) depth += 1

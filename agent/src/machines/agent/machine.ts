@@ -8,33 +8,35 @@
 
 import { randomBytes } from 'node:crypto'
 import type { Cancel } from '../../lib/os/clock.ts'
+import { pauseAfter } from '../../lib/pure/backoff.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { notServingProblem, type Problem } from '../../platform/http/reply.ts'
 import type { Env } from '../../sdk/machine/contract/caller.ts'
 import type { Agent } from '../../server/feature.ts'
 import type { ChangeFeed } from '../../store/engines/kv/change-feed.ts'
 import type { MachineState } from '../../types/machines.ts'
-import { SEE_SHOW } from '../shared/client-problems.ts'
-import { FILE_ERROR, type Place } from '../shared/database-protocol.ts'
+import { ownProblem, SEE_SHOW } from '../shared/client-problems.ts'
+import { routesOf } from '../shared/open-routes.ts'
 import {
   type CommandsAnswer,
+  FILE_ERROR,
   type Findings,
   NO_FINDINGS,
+  type Place,
   type Report,
   type RouteHead,
   type SentRoute,
 } from '../shared/protocol.ts'
-import { routesOf } from '../shared/route-ids.ts'
 import { readEnv, type SecretsAgent } from './deployments/stored-secrets.ts'
 import type { Drain } from './leader/drain.ts'
 import type { Directories } from './processes/directories.ts'
-import { usualNodeEnv } from './processes/environment.ts'
 import {
   MachineProcess,
   type Owner,
   type ProcessEnding,
   ProcessGone,
   type Surroundings,
+  usualNodeEnv,
 } from './processes/machine-process.ts'
 import { upToIndex } from './processes/message-checks.ts'
 import { Exposed } from './processes/sandbox/exposure.ts'
@@ -48,7 +50,7 @@ import { Upkeep } from './upkeep/upkeep.ts'
 import { viewOf } from './view.ts'
 import { Writer } from './writer.ts'
 
-const RESTART = { MS_MIN: 500, MS_MAX: 30_000 }
+const RESTART = { firstMs: 500, maxMs: 30_000 }
 /** The process of a replaced version is killed after this time, even if it has not finished its requests. */
 const RETIRED_MS = 30_000
 /** How often an edge looks for secrets that it lacks. */
@@ -69,12 +71,7 @@ const DOWN = notServingProblem(
   `this state machine does not run on this node; nothing was changed. An operator can ${SEE_SHOW}`,
 )
 const STOPPING = notServingProblem('this node is stopping; nothing was changed. Try again')
-const REMOVED: Problem = {
-  status: 404,
-  code: 'NOT_FOUND',
-  detail: 'this state machine was removed',
-  retryable: false,
-}
+const REMOVED: Problem = ownProblem(404, 'NOT_FOUND', 'this state machine was removed')
 
 /** Takes commands to the leader for the routes of a voter that does not lead. */
 export interface ToLeader {
@@ -124,7 +121,7 @@ export class DeployedMachine {
   readonly #retired = new Map<MachineProcess, number>()
   /** How the last process of this deployment has ended. */
   #lastEnding: ProcessEnding | null = null
-  #restartMs = RESTART.MS_MIN
+  #failedStarts = 0
   #cancelRestart: Cancel = () => {}
 
   constructor(agent: MachineAgent, records: MachineRecords, current: () => Current | null) {
@@ -226,7 +223,7 @@ export class DeployedMachine {
     this.#retire()
     this.#deployment = deployment
     this.#lastEnding = null
-    this.#restartMs = RESTART.MS_MIN
+    this.#failedStarts = 0
     this.upkeep.reset()
     this.output.clear()
     this.#setFindings(NO_FINDINGS)
@@ -361,17 +358,9 @@ export class DeployedMachine {
         const mayRun =
           this.writer.isProven && this.state !== 'differs' && this.#refusal(last) === null
         const directory = isRetired || this.successor?.hasFile ? undefined : last.head.database?.id
-        return viewOf(
-          last,
-          this.#agent,
-          {
-            isRetired,
-            mayRun,
-            isDraining: requests.isDraining,
-            openRoutes: requests.remoteRoutes.open.count(),
-          },
-          directory ? this.placeOf(directory) : null,
-        )
+        const openRoutes = requests.remoteRoutes.open.count()
+        const flags = { isRetired, mayRun, isDraining: requests.isDraining, openRoutes }
+        return viewOf(last, this.#agent, flags, directory ? this.placeOf(directory) : null)
       },
       onEnd: ending => {
         if (hasSent) toLeader.routeEnded(this, routes, true)
@@ -390,7 +379,7 @@ export class DeployedMachine {
     // A process that is started again stays `down` until it has its state.
     if (state === this.state || (state === 'starting' && this.state !== 'running')) return
     this.state = state
-    this.#restartMs = RESTART.MS_MIN
+    this.#failedStarts = 0
     this.requests.dispatchSoon()
   }
 
@@ -436,10 +425,10 @@ export class DeployedMachine {
     const log = this.output.log.sinkFor(this.records.name, this.current()?.deployment.version ?? 0)
     log({ time, handler: part, kind: 'error', text: message })
     const hadState = this.state === 'running' || this.state === 'differs'
-    const waitMs = hadState ? 0 : this.#restartMs
+    this.#failedStarts = hadState ? 0 : this.#failedStarts + 1
     // One failed start may be an accident, so requests keep waiting. After the second, the machine is `down`, and they get 503.
-    this.state = waitMs > RESTART.MS_MIN ? 'down' : 'starting'
-    this.#restartMs = Math.min(RESTART.MS_MAX, Math.max(RESTART.MS_MIN, 2 * waitMs))
+    this.state = this.#failedStarts > 1 ? 'down' : 'starting'
+    const waitMs = pauseAfter(this.#failedStarts, RESTART)
     this.#cancelRestart = clock.after(waitMs, () => this.#start())
   }
 }

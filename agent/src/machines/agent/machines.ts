@@ -233,7 +233,7 @@ export class Machines {
     if (this.#isUpdateDue) return
     this.#isUpdateDue = true
     const isWatched = [...this.#machines.values()].some(
-      ({ requests }) => requests.streams.hasWatchers,
+      ({ requests }) => requests.streams.watchers > 0,
     )
     this.#agent.clock.after(isWatched ? FOLLOW_WATCHED_MS : FOLLOW_MS, () => {
       this.#isUpdateDue = false

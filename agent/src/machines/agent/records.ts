@@ -25,8 +25,13 @@ import { MACHINE_DATA } from '../../store/api/kv/change.ts'
 import type { Operation } from '../../store/api/kv/transaction.ts'
 import type { PartList } from '../../types/machine-parts.ts'
 import { decodePartList, filePartFolder } from '../shared/database-formats.ts'
-import type { DatabaseHead } from '../shared/database-protocol.ts'
-import type { NewBatch, Snapshot, StateSource, StoredBatch } from '../shared/protocol.ts'
+import type {
+  DatabaseHead,
+  NewBatch,
+  Snapshot,
+  StateSource,
+  StoredBatch,
+} from '../shared/protocol.ts'
 
 export interface Deployment {
   /** The id is random, and known only to those who have the cluster's data. */
@@ -71,7 +76,7 @@ export interface Head extends Totals {
 export interface StoredSnapshot extends Snapshot, Totals {
   /** The batches after this one stay, so that a process that is a little behind needs no snapshot. */
   readonly keptAfter: number
-  /** A later snapshot of a machine in memory: see upkeep/spare.ts. */
+  /** A later snapshot of a machine in memory: see `lacksSpare` in upkeep/memory-upkeep.ts. */
   readonly spare?: StoredSnapshot
   /** The version of Node.js that has computed a state in memory. Records from before feature level 8 lack it. */
   readonly nodeVersion?: string

@@ -29,7 +29,7 @@ import {
   nodeMachines,
 } from '../../types/machines.ts'
 import { allowAdvice } from '../shared/host-advice.ts'
-import { exceededLimit } from './deployments/bundle-text.ts'
+import { exceededLimit } from './deployments/new-code.ts'
 import type { Machines } from './machines.ts'
 import type { Logs } from './reports/logs.ts'
 import { REPORT_PATH, type Reports } from './reports/reports.ts'

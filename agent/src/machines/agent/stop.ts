@@ -1,7 +1,9 @@
 /** What a stopping agent does for its state machines while it is still a full part of the cluster. */
+
 import { once } from 'node:events'
 import { setTimeout as pause } from 'node:timers/promises'
 import { waitUntilEmpty } from '../../lib/os/sockets.ts'
+import { pollUntil } from '../../lib/os/wait.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 import type { VisitorServer } from './entries/visitors/server.ts'
 import type { Visitors } from './entries/visitors/visitors.ts'
@@ -53,15 +55,13 @@ export async function prepareStop(
 async function endsLateWork(process: MachineProcess | null, end: number): Promise<boolean> {
   if (process === null) return true
   let left = 0
-  const poll = async (): Promise<void> => {
-    for (;;) {
-      left = await process.call('countLateWork').catch(() => 0)
-      if (left === 0 || performance.now() > end) return
-      await pause(POLL_MS)
-    }
+  const isDone = async (): Promise<boolean> => {
+    left = await process.call('countLateWork').catch(() => 0)
+    return left === 0
   }
+  const done = pollUntil(isDone, { timeoutMs: end - performance.now(), pollMs: POLL_MS })
   // A process that hangs gives no reply.
   const waitMs = Math.max(POLL_MS, end - performance.now())
-  await Promise.race([poll(), pause(waitMs, undefined, { ref: false })])
+  await Promise.race([done, pause(waitMs, undefined, { ref: false })])
   return left === 0
 }

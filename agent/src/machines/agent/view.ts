@@ -7,8 +7,7 @@ import { asLogIndex } from '../../raft/types.ts'
 import type { Agent } from '../../server/feature.ts'
 import type { NodeStatus } from '../../store/api/node-api.ts'
 import type { ChangeFeed } from '../../store/engines/kv/change-feed.ts'
-import type { DatabaseView, Place } from '../shared/database-protocol.ts'
-import type { View } from '../shared/protocol.ts'
+import type { DatabaseView, Place, View } from '../shared/protocol.ts'
 import type { Current } from './records.ts'
 
 /** @param place where the process may have the file of the database */

@@ -86,12 +86,7 @@ let lastRead = new Map<string, CutAsset>()
 export function readAssets({ files }: FoundAssets): CutAsset[] {
   const read = files.map(({ name, path, stats: { dev, ino, size, ctimeNs } }) => {
     const state = `${dev} ${ino} ${size} ${ctimeNs} ${name}`
-    const asset =
-      lastRead.get(state) ??
-      cutAsset(
-        name,
-        reading(() => readFileSync(path)),
-      )
+    const asset = lastRead.get(state) ?? reading(() => cutAsset(name, readFileSync(path)))
     return [state, asset] as const
   })
   lastRead = new Map(read)

@@ -20,8 +20,7 @@ import {
   type SqlRows,
 } from '../../types/machine-data.ts'
 import { readSql, repair } from './repair.ts'
-import { fetchMachines, requireMachine } from './requests.ts'
-import { dataRequests, progressOf, TRANSFER_MS } from './transfer.ts'
+import { dataRequests, fetchMachines, progressOf, requireMachine, TRANSFER_MS } from './requests.ts'
 
 /** Writes the file from a backup. main/ supplies it, because it needs the code of restores, agents and processes. */
 export type BackupExport = (

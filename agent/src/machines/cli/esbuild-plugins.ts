@@ -10,10 +10,9 @@ import { entryFile, PACKAGE_ROOT } from '../../lib/os/package-files.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { DATA_NESTING_MAX, requireShallowJson } from '../../lib/pure/nesting.ts'
 import { type MigrationFolder, readMigrations } from '../../sdk/machine/database/migration-files.ts'
-import { assetUrls, machineNames } from './definition-fields.ts'
+import { assetUrls, machineNames, timerNames } from './definition-fields.ts'
 import { folderUrls } from './folder-urls.ts'
 import { programOf } from './source-syntax.ts'
-import { timerNames } from './timer-names.ts'
 
 /** The namespace of the files that come with the program. */
 export const PROVIDED = 'provided'

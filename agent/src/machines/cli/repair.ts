@@ -13,7 +13,7 @@ import {
   REPAIR_LIMITS,
   SQL_REFUSED,
 } from '../../types/machine-repair.ts'
-import { dataRequests } from './transfer.ts'
+import { dataRequests } from './requests.ts'
 import { uploadBytes } from './upload.ts'
 
 /** How often the SQL is uploaded. A new leader lacks the upload. */

@@ -16,8 +16,7 @@ import {
   PACKED_CODE_BYTES_MAX,
 } from '../../types/machines.ts'
 import type { PackedBundle } from './parts.ts'
-import { askAgent } from './requests.ts'
-import { dataRequests, keepingConnections, TRANSFER_MS } from './transfer.ts'
+import { askAgent, dataRequests, keepingConnections, TRANSFER_MS } from './requests.ts'
 import { uploadBytes } from './upload.ts'
 
 /** How long the leader may need to try the code with a large state. */

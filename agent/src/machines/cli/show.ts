@@ -1,5 +1,7 @@
 /** `raft-nginx machine show`. */
+
 import { type Context, printResult } from '../../cli/context.ts'
+import { timeText } from '../../lib/os/clock.ts'
 import { namesText, sizeText, thousands } from '../../lib/pure/format.ts'
 import type { MachineError, MachineState } from '../../types/machines.ts'
 import { allowAdvice } from '../shared/host-advice.ts'
@@ -103,8 +105,4 @@ function eventLines(time: number, where: string, text: string): string[] {
 
 function section(label: string, lines: readonly string[]): string[] {
   return lines.map((line, at) => `  ${(at === 0 ? label : '').padEnd(LABEL_WIDTH)}${line}`)
-}
-
-function timeText(unixMs: number): string {
-  return `${new Date(unixMs).toISOString().slice(0, 19)}Z`
 }

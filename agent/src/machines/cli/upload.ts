@@ -13,7 +13,7 @@ import { CHUNK_BYTES, MACHINE_UPLOAD_PATH } from '../../types/machine-data.ts'
 import { DATABASE_MIB } from '../../types/machines.ts'
 import { DATA_FILE } from '../shared/database-formats.ts'
 import { copySource, emptyDatabase, SOURCE_ERRORS } from './import-source.ts'
-import { dataRequests, progressOf, TRANSFER_MS } from './transfer.ts'
+import { dataRequests, progressOf, TRANSFER_MS } from './requests.ts'
 
 /** The leader needs a while for more than this. */
 const LARGE_BYTES = 32 * 2 ** 20

@@ -10,6 +10,7 @@ import { isPlainObject, quote } from '../../sdk/machine/bad-value.ts'
 import type { PlainRequest, PlainResponse } from '../../sdk/machine/contract/plain-routes.ts'
 import { parseJson } from '../../sdk/machine/database/inner-calls.ts'
 import { RATE_LIMIT_HEADER, REJECTED_HEADER } from '../../types/visitors.ts'
+import { ownProblem } from '../shared/client-problems.ts'
 import type { PassedRequest } from '../shared/protocol.ts'
 import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
@@ -24,12 +25,11 @@ const NOT_A_VALUE = /[^ -~\x80-\xff]|^ | $/
 /** Strangers cause refusals, so the same line is logged only once in this time. */
 const QUIET_MS = 10_000
 
-const NEEDS_UPGRADE = {
-  status: 503,
-  code: 'UPGRADE_UNFINISHED',
-  detail: `${UPGRADE_UNFINISHED}, so a command cannot be an access service yet; nothing was changed`,
-  retryable: true,
-}
+const NEEDS_UPGRADE = ownProblem(
+  503,
+  'UPGRADE_UNFINISHED',
+  `${UPGRADE_UNFINISHED}, so a command cannot be an access service yet; nothing was changed`,
+)
 
 let logged = { since: Number.NEGATIVE_INFINITY, lines: new Set<string>() }
 

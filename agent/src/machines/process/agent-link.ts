@@ -2,17 +2,18 @@
 
 import type { Channel } from '../../lib/children/channel.ts'
 import { connectByPipe } from '../../lib/children/parent.ts'
-import type {
-  AgentEnd,
-  Appended,
-  NewBatch,
-  NewResult,
-  ProcessEnd,
-  Report,
-  StateSource,
-  View,
+import {
+  type AgentEnd,
+  type Appended,
+  type Findings,
+  type NewBatch,
+  type NewResult,
+  NO_FINDINGS,
+  type ProcessEnd,
+  type Report,
+  type StateSource,
+  type View,
 } from '../shared/protocol.ts'
-import { type Findings, NO_FINDINGS } from '../shared/protocol.ts'
 import { repairBuiltIns } from './built-ins.ts'
 import { takeCallCounts } from './call-counts.ts'
 import { OwnBatches } from './freshness.ts'

@@ -2,10 +2,10 @@
 
 import { Histogram } from '../../lib/pure/histogram.ts'
 import type { WebApp } from '../../sdk/machine/contract/api.ts'
-import { CALL_SECONDS, type CallCounts, entryFor, FAILING } from '../shared/call-counts.ts'
+import { CALL_SECONDS, entryFor, FAILING } from '../shared/call-counts.ts'
 import { type CallerId, callerIdOf, isVisitor } from '../shared/caller-id.ts'
 import type { Handler } from '../shared/handler-note.ts'
-import type { PassedRequest } from '../shared/protocol.ts'
+import type { CallCounts, PassedRequest } from '../shared/protocol.ts'
 import { realNow } from './real-clocks.ts'
 
 /** `rejected` says nothing about the handler's health: the request was bad, or the cluster has not served it. */

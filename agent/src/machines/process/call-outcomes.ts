@@ -7,7 +7,7 @@ import type { Result } from '../../sdk/engine/state-machine.ts'
 import type { CommandKey } from '../../sdk/machine/contract/command-keys.ts'
 import { RESULT_DROPPED, Rejection } from '../../sdk/machine/contract/rejection.ts'
 import { type Failure, failureIn } from '../../sdk/machine/contract/stored-failure.ts'
-import { bugProblem } from '../shared/client-problems.ts'
+import { bugProblem, forVisitor } from '../shared/client-problems.ts'
 import type { PassedRequest } from '../shared/protocol.ts'
 import {
   DROPPED_OUTCOME,
@@ -17,7 +17,6 @@ import {
   outcomeOfRejection,
   UNFINISHED,
 } from '../shared/request-errors.ts'
-import { forVisitor } from '../shared/visitor-problems.ts'
 import { keptResultOf, type Seen } from './freshness.ts'
 import type { NotRun, Proposed, Queried } from './runner.ts'
 import { type Thrown, TOO_LONG } from './time-limit.ts'

@@ -26,7 +26,7 @@ import { UrlToken } from '../../sdk/machine/contract/url-token.ts'
 import type { NamedCommand } from '../../sdk/machine/database/inner-calls.ts'
 import type { StoredRange } from '../../types/machine-parts.ts'
 import { type CallerId, callerIdOf } from '../shared/caller-id.ts'
-import { TOKEN_MAY_NOT_WRITE } from '../shared/client-problems.ts'
+import { ownProblem, TOKEN_MAY_NOT_WRITE } from '../shared/client-problems.ts'
 import type { Handler } from '../shared/handler-note.ts'
 import { HostedRequest } from '../shared/hosted-request.ts'
 import {
@@ -53,17 +53,20 @@ import {
   seenIn,
   shownTo,
 } from './call-outcomes.ts'
-import { callerOf } from './caller.ts'
+import { callerOf, hashSuffixOf, keysOf } from './caller.ts'
 import { endStaleRun, UnconfirmedQueries } from './freshness.ts'
 import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
-import { hashSuffixOf, keysOf } from './request-keys.ts'
 import type { NotRun, Proposed, Queried, Runner } from './runner.ts'
 import { nameOfCall } from './running-handler.ts'
 import { type ListedCommand, listedCommandOf } from './sent-commands/messages.ts'
 import { CommandSender, type SendingRoute } from './sent-commands/sender.ts'
-import { lifetimeOf } from './watching/lifetime.ts'
-import { isShownBy, isTooLargeToWatch, TOO_LARGE_TO_WATCH } from './watching/watchable.ts'
+import {
+  isShownBy,
+  isTooLargeToWatch,
+  lifetimeOf,
+  TOO_LARGE_TO_WATCH,
+} from './watching/watchable.ts'
 import type { Watched } from './watching/watched-queries.ts'
 
 /** In memory, a command must fit into one log entry. With a database, it has room for the largest upload in base64. */
@@ -626,7 +629,7 @@ export class Call extends HostedRequest implements SendingRoute {
 
 function tooLarge(bytesMax: number): Problem {
   const detail = `the command exceeds the limit of ${bytesMax / 2 ** 20} MiB`
-  return { status: 413, code: 'BODY_TOO_LARGE', detail, retryable: false }
+  return ownProblem(413, 'BODY_TOO_LARGE', detail)
 }
 
 function endOfWait({ waitMs = Number.POSITIVE_INFINITY }: PassedRequest): number {

@@ -17,6 +17,7 @@ import type { Problem } from '../../platform/http/reply.ts'
 import type { WebApp } from '../../sdk/machine/contract/api.ts'
 import { HOP_BY_HOP } from '../../server/http/hop-by-hop.ts'
 import { MACHINE_BODY_BYTES } from '../../types/visitors.ts'
+import { ownProblem } from '../shared/client-problems.ts'
 import { ROUTES_ORIGIN, runRoute } from '../shared/machine-host.ts'
 import type { PassedRequest, ResponseHeaders } from '../shared/protocol.ts'
 import type { AgentLink } from './agent-link.ts'
@@ -31,12 +32,11 @@ const CHUNK_BYTES = 64 * 1024
 
 /** An upload has room for 100,000 empty files, and `parseBody` would block the process for seconds. */
 const FORM_FIELDS_MAX = 10_000
-const TOO_MANY_FIELDS: Problem = {
-  status: 400,
-  code: 'BAD_BODY',
-  detail: `the form has more than ${FORM_FIELDS_MAX} fields; send them in several requests`,
-  retryable: false,
-}
+const TOO_MANY_FIELDS: Problem = ownProblem(
+  400,
+  'BAD_BODY',
+  `the form has more than ${FORM_FIELDS_MAX} fields; send them in several requests`,
+)
 
 /** The response, as the adapter writes it. */
 class Outgoing extends Writable {

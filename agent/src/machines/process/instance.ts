@@ -2,6 +2,7 @@
  * Evaluates the user's bundle. Each instance has its own evaluation, so that nothing of a failed command stays in a variable
  * of the module, whatever its `restore` forgets.
  */
+
 import { createRequire, isBuiltin } from 'node:module'
 import vm from 'node:vm'
 import { messageOf } from '../../lib/pure/error-message.ts'
@@ -12,6 +13,7 @@ import { instanceFrom } from '../../store/engines/attached/load.ts'
 import { plainRoutesIn } from '../../store/engines/attached/short-form.ts'
 import type { MachineRoutes } from './machine-state.ts'
 import { BUNDLE_NAME } from './stacks.ts'
+import { awaitInTime } from './time-limit.ts'
 
 export interface Instance extends MachineRoutes {
   readonly machine: MemoryMachine
@@ -74,7 +76,8 @@ async function evaluate(code: string): Promise<object> {
     importModuleDynamically: builtInModule,
   })
   await module.link(builtInModule)
-  await inTime(module.evaluate().catch(explainMissingFile))
+  const late = () => new Error(`a top-level await has not ended within ${AWAIT_MS / 1000} s`)
+  await awaitInTime(module.evaluate().catch(explainMissingFile), AWAIT_MS, late)
   return module.namespace
 }
 
@@ -85,14 +88,6 @@ function explainMissingFile(cause: unknown): never {
     "files beside the code, such as WebAssembly, are not deployed. Write import bytes from './FILE.wasm', or use a build of the package that embeds the file",
     { cause },
   )
-}
-
-function inTime(evaluation: Promise<void>): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const message = `a top-level await has not ended within ${AWAIT_MS / 1000} s`
-    const timer = setTimeout(() => reject(new Error(message)), AWAIT_MS)
-    evaluation.then(resolve, reject).finally(() => clearTimeout(timer))
-  })
 }
 
 async function builtInModule(name: string): Promise<vm.Module> {

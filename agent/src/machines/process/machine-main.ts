@@ -18,13 +18,10 @@ import type { Loaded } from '../shared/protocol.ts'
 import { MOVED } from '../shared/request-errors.ts'
 import { AgentLink } from './agent-link.ts'
 import { adoptBuiltIns } from './built-ins.ts'
-import { bundledMachine } from './database/bundled-machine.ts'
-import { LoadedDatabaseMachine } from './database/database-machine.ts'
-import { exportDatabase } from './database/export.ts'
-import { copyDatabase } from './database/new-file.ts'
+import { bundledMachine, LoadedDatabaseMachine } from './database/database-machine.ts'
+import { copyDatabase, exportDatabase } from './database/new-file.ts'
 import { evaluatorOf, type Instance, type Instantiate, partsOf } from './instance.ts'
 import { limitThread } from './limit-thread/limit-thread.ts'
-import type { LoadedMachine } from './loaded-machine.ts'
 import { replaceClocksAndRandomness } from './memory/determinism.ts'
 import { LoadedMemoryMachine } from './memory/memory-machine.ts'
 import { watchPrototypes } from './memory/prototype-watch.ts'
@@ -45,7 +42,7 @@ process.on('unhandledRejection', error => {
   if (codeOf(error) !== MOVED.problem.code) output.addError('an unhandled promise', error)
 })
 
-let loaded: LoadedMachine
+let loaded: LoadedMemoryMachine | LoadedDatabaseMachine
 let server: Server
 
 const host = machineHost(() => agent.view.node)
@@ -109,7 +106,7 @@ const agent: AgentLink = new AgentLink({
     server.runner.wake()
   },
   wake() {
-    loaded?.wake?.()
+    if (loaded instanceof LoadedDatabaseMachine) loaded.wake()
     server?.wake()
   },
   probe: () => server.runner.task(async () => {}),

@@ -1,4 +1,5 @@
 /** Collects the errors and the `console` lines of the user's code, for `machine logs` and `machine show`. */
+
 import { Console } from 'node:console'
 import type { Writable } from 'node:stream'
 import { inspect } from 'node:util'
@@ -6,12 +7,8 @@ import { messageWithCauses } from '../../lib/pure/error-message.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { NotRepeated } from '../../sdk/machine/effects.ts'
 import { LOG_CHARS_MAX } from '../../types/machine-logs.ts'
-import {
-  type Failure,
-  type OutputLine,
-  REPORTED_LINES_MAX,
-  type Report,
-} from '../shared/protocol.ts'
+import { REPORTED_LINES_MAX } from '../shared/handler-note.ts'
+import type { Failure, OutputLine, Report } from '../shared/protocol.ts'
 import { realTime } from './real-clocks.ts'
 import { noteLine, runningHandler } from './running-handler.ts'
 import { Stacks } from './stacks.ts'

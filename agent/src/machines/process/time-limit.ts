@@ -90,6 +90,18 @@ function runWithTimeout(run: () => void, timeout: number): Ending {
   return runBreakable(run, { timeout }) ? 'returned' : 'too-long'
 }
 
+/** Limits what the user's code awaits. @param lateError creates the error with which it rejects after `ms` */
+export function awaitInTime<Value>(
+  promise: Promise<Value>,
+  ms: number,
+  lateError: () => Error,
+): Promise<Value> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(() => reject(lateError()), ms)
+    promise.then(resolve, reject).finally(() => clearTimeout(timer))
+  })
+}
+
 /** @throws what `act` throws, or `TOO_LONG` */
 export function runInTime(act: () => void, interrupt: Interrupt | null = null): void {
   const { failure } = runSlice([null], act, interrupt)

@@ -10,17 +10,6 @@ export const HANDLERS_MAX = 100
  */
 export const FAILING = { CALLS: 10, OF_ONE_VISITOR: 4, MS: 5 * 60_000 } as const
 
-export interface CallCounts {
-  /** The handler's kind and name, such as `command book`. */
-  readonly handler: string
-  /** The calls in each bucket of `CALL_SECONDS`, and the slower ones. */
-  readonly buckets: readonly number[]
-  /** The total duration of all calls. */
-  readonly seconds: number
-  readonly errors: number
-  readonly isFailing: boolean
-}
-
 /** Finds or adds the entry of a handler, within `HANDLERS_MAX`. */
 export function entryFor<Entry>(
   entries: Map<string, Entry>,

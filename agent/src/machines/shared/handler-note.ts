@@ -28,3 +28,6 @@ export interface Handler {
  * others first.
  */
 export const CULPRIT_REST_MS = 5_000
+
+/** A report has only the newest lines of each kind. */
+export const REPORTED_LINES_MAX = { console: 1_000, error: 200 } as const

@@ -3,17 +3,21 @@
  * `ProcessEnd`. ../agent/machines.ts defines batch, head, mark and the other words.
  */
 
+import type { z } from 'zod'
 import { featureLevelOf } from '../../lib/pure/releases.ts'
 import type { Problem, ReplyStatus } from '../../platform/http/reply.ts'
 import type { Caller, Env } from '../../sdk/machine/contract/caller.ts'
-import type { Effect } from '../../sdk/machine/effects.ts'
+import type { Migrated, MigrateOptions } from '../../sdk/machine/database/migrations.ts'
+import type { SqlRows } from '../../types/machine-data.ts'
 import type { LogLine } from '../../types/machine-logs.ts'
 import type { StoredRange } from '../../types/machine-parts.ts'
-import type { MachineError, TimerSummary } from '../../types/machines.ts'
-import type { CallCounts } from './call-counts.ts'
-import type { DatabaseCalls, DatabaseChange, DatabaseView } from './database-protocol.ts'
+import type { ChangedRows } from '../../types/machine-repair.ts'
+import type { MachineError } from '../../types/machines.ts'
 import type { Handler } from './handler-note.ts'
+import type * as schemas from './process-schemas.ts'
 import type { Ending, RouteStage, Verdict } from './request-state.ts'
+
+type Sent<Schema> = Readonly<z.output<Schema>>
 
 /** What the agent has applied. It is the preface of each of the agent's messages. */
 export interface View {
@@ -88,7 +92,7 @@ export type NewRequest = Omit<PassedRequest, 'id'>
 
 /** The route that has sent a list of commands. */
 export interface SentRoute {
-  /** The id is unique in the cluster: see route-ids.ts. */
+  /** The id is unique in the cluster: see open-routes.ts. */
   readonly id: string
   /** The id of the route's version. Only that version may run the commands. */
   readonly deployment: string
@@ -158,32 +162,12 @@ export type PassedResponse =
   | { readonly id: number; readonly kind: Exclude<Ending, 'response'> }
 
 /** The changed result of a watched query. */
-export interface NewResult {
-  readonly requests: readonly number[]
-  /** The result has one character for each byte. Null ends the streams of these requests. */
-  readonly body: string | null
-}
+export type NewResult = Sent<typeof schemas.newResult>
 
 /** A snapshot that a process has taken. */
-export interface Taken {
-  /** The last batch that the snapshot includes. */
-  readonly sequence: number
-  readonly commands: number
-  readonly parts: number
-  /** `bytes` and `hash` cover all parts, before compression. */
-  readonly bytes: number
-  readonly hash: string
-  /** `stateBytes` and `stateHash` cover only the user's state. */
-  readonly stateBytes: number
-  readonly stateHash: string
-}
+export type Taken = Sent<typeof schemas.taken>
 
-export interface Checked {
-  readonly taken: Taken
-  /** Why the snapshots of this code seem to lose a part of the state. */
-  readonly loss: string | null
-  readonly warnings: readonly string[]
-}
+export type Checked = Sent<typeof schemas.checked>
 
 export interface Snapshot extends Taken {
   /** The id is random. Together with `timeMs`, it fixes the random values and the time that `restore` sees. */
@@ -199,17 +183,7 @@ export interface StoredBatch {
   readonly ms: number
 }
 
-export interface NewBatch {
-  /** The number of the previous batch. */
-  readonly after: number
-  readonly bytes: Uint8Array
-  readonly ms: number
-  /** The request of each command. */
-  readonly requests: readonly number[]
-  /** The size of the state. It is present in a mark, and if the size of a database may have changed. */
-  readonly stateBytes?: number
-  readonly database?: DatabaseChange
-}
+export type NewBatch = Sent<typeof schemas.batch>
 
 /** The log index of a batch that is stored. `refused`: it is not, and never will be. */
 export type Appended = number | 'refused' | 'unknown'
@@ -224,22 +198,8 @@ export type Failure = Omit<MachineError, 'count'>
 /** A process numbers its lines from 1, so a gap shows how many it has dropped. */
 export type OutputLine = Pick<LogLine, 'number' | 'time' | 'handler' | 'kind' | 'text'>
 
-/** A report has only the newest lines of each kind. */
-export const REPORTED_LINES_MAX = { console: 1_000, error: 200 } as const
-
 /** What the process of a machine has found out about it. */
-export interface Findings {
-  /** Where a forced replay has differed. The process then runs, but only for local reads (rule F7). */
-  halt: string | null
-  /** The effects of its handlers that count as problems. */
-  effects: ReadonlySet<Effect>
-  /** How much of the heap is in use, without garbage. It is measured only on the leader, and only if it may be much. */
-  heapShare: number
-  /** The machine has a database, and cannot load the extension that ends a statement at the time limit. */
-  lacksInterrupt?: boolean
-  /** A route has called a command after its response had begun, when the request could no longer move to the leader. */
-  hasLateCommand?: boolean
-}
+export type Findings = z.output<typeof schemas.report>['findings']
 
 /** The rest of the heap is for snapshots, garbage, and a large `Map` that doubles its table. */
 export const HEAP_SHARE = { WARNING: 0.4, FULL: 0.6 } as const
@@ -247,20 +207,9 @@ export const HEAP_SHARE = { WARNING: 0.4, FULL: 0.6 } as const
 export const NO_FINDINGS: Readonly<Findings> = { halt: null, effects: new Set(), heapShare: 0 }
 
 /** The process sends a report at least twice a second. Its lists have only what is new since the last report. */
-export interface Report {
-  readonly state: 'starting' | 'running' | 'differs'
-  /** The machine lists something as `public`. */
-  readonly isPublic?: boolean
-  /** Only a machine with a database names them. */
-  readonly publicCommands?: readonly string[]
-  readonly findings: Findings
-  readonly errors: readonly Failure[]
-  readonly lines: readonly OutputLine[]
-  /** Only the regular reports, which come twice a second, have entries here. */
-  readonly calls?: readonly CallCounts[]
-  /** Only the leader of a machine with a database sends this. */
-  readonly timers?: TimerSummary | undefined
-}
+export type Report = Sent<typeof schemas.report>
+
+export type CallCounts = Sent<typeof schemas.callCounts>
 
 /** Where a process reads the stored snapshot and batches. Null means that the record is gone, because a newer one has replaced it. */
 export interface StateSource {
@@ -305,16 +254,7 @@ export interface TrialOptions {
   readonly isThorough: boolean
 }
 
-export interface Loaded {
-  readonly name: string
-  /** The machine has `PlainRoutes`. */
-  readonly isPlain: boolean
-  readonly hasDatabase: boolean
-  readonly samples: number
-  /** Why the machine must not be deployed. A version that is deployed already goes on. */
-  readonly refusal?: string | null
-  readonly warning?: string | null
-}
+export type Loaded = Sent<typeof schemas.loaded>
 
 /** Only the process of a machine in memory offers these calls. */
 export interface MemoryCalls {
@@ -337,8 +277,68 @@ export interface MemoryCalls {
   exportJson(file: string): Promise<void>
 }
 
+/** The `part` of errors about the file. */
+export const FILE_ERROR = 'database file'
+
+/** The fields of the head that describe the database. */
+export interface DatabaseHead {
+  /** The id is random. It stays through deployments, unless one replaces the data. */
+  readonly id: string
+  /** Names the content of the file after the last batch: see checksums.ts. */
+  readonly digest: string
+  /** The time of the last command, in Unix ms. */
+  readonly timeMs: number
+}
+
+/** Where a process keeps its file. */
+export interface Place {
+  readonly directory: string
+  /**
+   * Changes when the agent starts or its store is replaced. The file may then have lost writes in a power cut, or contain batches
+   * that a restore has undone. So a process trusts the saved checksums only within one epoch (rule G2).
+   */
+  readonly epoch: string
+}
+
+export interface DatabaseView extends DatabaseHead, Place {
+  readonly commands: number
+  readonly bytes: number
+  readonly bytesMax: number
+}
+
+export interface FileSummary {
+  readonly digest: string
+  readonly parts: number
+  readonly usedBytes: number
+}
+
+/** Only the process of a machine with a database offers these calls. */
+export interface DatabaseCalls {
+  /** Runs the migrations of a trial on the uploaded file at this place, or on an empty one. */
+  create(place: Place, options: MigrateOptions): Promise<Migrated & FileSummary>
+  /** Runs the migrations of a trial on the file that the view names. Their changes stay in the WAL. */
+  migrate(options: MigrateOptions): Promise<Migrated & { readonly batch: NewBatch }>
+  /** Returns one part of the batch that is being stored. */
+  batchPart(part: number): Uint8Array
+  /** The number of parts that the file has at the head. */
+  fileParts(): Promise<number>
+  /** @param known the hash that this part had before. `packed` is null if it still has that */
+  filePart(part: number, known: string): Promise<FilePart>
+  select(sql: string): Promise<SqlRows>
+  /**
+   * Runs the SQL of `machine query --write` as a command.
+   * @param key works like an `Idempotency-Key`. With null, it is a dry run
+   * @throws NotServing if it has not run, and the call may be repeated
+   */
+  repair(sql: Uint8Array, key: string | null): Promise<Repaired>
+}
+
+export type Repaired = ChangedRows | { readonly refusal: string } | 'unknown'
+
+export type FilePart = Sent<typeof schemas.filePart>
+
 /** The message of an error in these calls is for the operator. */
-export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
+export interface ProcessEnd extends MemoryCalls, DatabaseCalls {
   /** Copies the database in this directory to the place that the view names. It works without `load`. */
   copyDatabase(from: string): Promise<void>
   /** Does the same, and removes the traces of deleted rows from the copy. */
@@ -358,7 +358,7 @@ export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
   clientLeft(...requests: number[]): void
   /** The agent has no room for this streamed response. @returns whether the request is clean; it is then closed */
   withdraw(request: number): Promise<boolean>
-  /** A route on another voter is over, or a group of them: see route-ids.ts. */
+  /** A route on another voter is over, or a group of them: see open-routes.ts. */
   routeOver(id: string): void
   /** How many routes here have written and not yet returned, or may still call a command from `waitUntil`. */
   countOpenRoutes(): Promise<number>

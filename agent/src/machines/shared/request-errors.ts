@@ -9,6 +9,7 @@ import {
 import { KEY_REUSED_DETAIL } from '../../sdk/machine/contract/command-keys.ts'
 import { RESULT_DROPPED } from '../../sdk/machine/contract/rejection.ts'
 import { type Failure, STORED_FAILURE_DETAIL } from '../../sdk/machine/contract/stored-failure.ts'
+import { ownProblem } from './client-problems.ts'
 import { refusalWith, type Verdict } from './request-state.ts'
 
 /** Why a command or query has no value. */
@@ -36,26 +37,24 @@ export const UNFINISHED_OUTCOME: NoValue = { problem: UNFINISHED }
 
 /** What a route gets after its request was handed back. The error lets its `finally` run, and its response is dropped. */
 export const MOVED: NoValue = {
-  problem: {
-    status: 503,
-    code: 'REQUEST_MOVED',
-    detail: 'this request begins again in another process; nothing was changed',
-    retryable: true,
-  },
+  problem: ownProblem(
+    503,
+    'REQUEST_MOVED',
+    'this request begins again in another process; nothing was changed',
+  ),
 }
 
 /** What the commands of a request get if one of its queries was stale, and the request cannot begin again. */
 export const STALE: NoValue = {
-  problem: {
-    status: 503,
-    code: 'TOO_STALE',
-    detail: 'a query of this request has read outdated data; nothing was changed. Try again',
-    retryable: true,
-  },
+  problem: ownProblem(
+    503,
+    'TOO_STALE',
+    'a query of this request has read outdated data; nothing was changed. Try again',
+  ),
 }
 
 export const KEY_REUSED: NoValue = {
-  problem: { status: 422, code: 'KEY_REUSED', detail: KEY_REUSED_DETAIL, retryable: false },
+  problem: ownProblem(422, 'KEY_REUSED', KEY_REUSED_DETAIL),
   isRejection: true,
 }
 

@@ -19,7 +19,7 @@ import { messageOf } from '../../lib/pure/error-message.ts'
 import { DEPLOYMENTS, MachineRecords } from '../../machines/agent/records.ts'
 import { databaseViewOf } from '../../machines/agent/view.ts'
 import { type BackupExport, cannotWrite } from '../../machines/cli/data.ts'
-import { exportDatabase } from '../../machines/process/database/export.ts'
+import { exportDatabase } from '../../machines/process/database/new-file.ts'
 import { DATA_FILE } from '../../machines/shared/database-formats.ts'
 
 type Options = RecoveryOptions & { readonly from?: string }

@@ -9,13 +9,13 @@ export type PoolStatus = Replies['GET /v1/pools']['pools'][number]
 
 type Server = RuleInput<'pool'>['servers'][number]
 
-/** A server may be just its address. */
+/** A backend may be just its address. */
 export type PoolSpec = Omit<RuleInput<'pool'>, 'servers'> & {
   readonly servers: readonly (string | Server)[]
 }
 
 export interface DrainOptions extends OperationOptions {
-  /** Resolves only when the server's requests have ended. `timeoutMs` limits that too; default: 5 minutes. */
+  /** Resolves only when the backend's requests have ended. `timeoutMs` limits that too; default: 5 minutes. */
   readonly wait?: boolean | undefined
 }
 
@@ -28,7 +28,7 @@ export type RegisterOptions = Omit<Bodies['POST /v1/pools/register'], 'pool' | '
   }
 
 export interface Registration {
-  /** Ends the renewals, and takes the server out of the pool. */
+  /** Ends the renewals, and takes the backend out of the pool. */
   deregister(options?: DrainOptions): Promise<void>
 }
 
@@ -45,7 +45,7 @@ export class Pools {
     this.#rules = rules
   }
 
-  /** With the state and health of each server. */
+  /** With the state and health of each backend. */
   async list(options: OperationOptions = {}): Promise<readonly PoolStatus[]> {
     return (await this.#call('GET /v1/pools', {}, options)).pools
   }
@@ -55,7 +55,7 @@ export class Pools {
     return (await this.list(options)).find(({ name }) => name === pool) ?? null
   }
 
-  /** Adds or replaces a pool. A drained server stays drained, unless it is given a `state`. */
+  /** Adds or replaces a pool. A drained backend stays drained, unless it is given a `state`. */
   async set(pool: string, spec: PoolSpec, options: ChangeOptions = {}): Promise<RulesChanged> {
     for (let attempt = 1; ; attempt++) {
       const old = await this.#rules.get('pool', pool, options)
@@ -79,32 +79,18 @@ export class Pools {
     return this.#rules.remove('pool', pool, options)
   }
 
-  /** The server gets no new requests. */
-  async drain(pool: string, server: string, options: DrainOptions = {}): Promise<void> {
-    await this.#call(
-      'POST /v1/pools/state',
-      { json: { pool, servers: [server], state: 'drain' } },
-      options,
-    )
-    if (options.wait) await this.#awaitIdle(pool, server, options)
+  /** The backend gets no new requests. */
+  drain(pool: string, server: string, options: DrainOptions = {}): Promise<void> {
+    return this.#setState(pool, server, 'drain', options)
   }
 
   /** Like `drain`, and its health checks end too. */
-  async down(pool: string, server: string, options: DrainOptions = {}): Promise<void> {
-    await this.#call(
-      'POST /v1/pools/state',
-      { json: { pool, servers: [server], state: 'down' } },
-      options,
-    )
-    if (options.wait) await this.#awaitIdle(pool, server, options)
+  down(pool: string, server: string, options: DrainOptions = {}): Promise<void> {
+    return this.#setState(pool, server, 'down', options)
   }
 
-  async up(pool: string, server: string, options: OperationOptions = {}): Promise<void> {
-    await this.#call(
-      'POST /v1/pools/state',
-      { json: { pool, servers: [server], state: 'up' } },
-      options,
-    )
+  up(pool: string, server: string, options: OperationOptions = {}): Promise<void> {
+    return this.#setState(pool, server, 'up', options)
   }
 
   /** Adds or replaces the pool's canary. A number changes only its percentage. */
@@ -124,7 +110,7 @@ export class Pools {
     return this.#rules.remove('canary', pool, options)
   }
 
-  /** Puts a server into the pool, and renews its lifetime until `deregister`. If this program dies, the server leaves after `ttlMs`. */
+  /** Puts a backend into the pool, and renews its lifetime until `deregister`. If this program dies, the backend leaves after `ttlMs`. */
   async register(
     pool: string,
     address: string,
@@ -143,7 +129,7 @@ export class Pools {
     return {
       deregister: async (limits = {}) => {
         life.end()
-        // A renewal that came later would bring the server back.
+        // A renewal that came later would bring the backend back.
         await renewing
         await this.#call(
           'POST /v1/pools/deregister',
@@ -153,6 +139,16 @@ export class Pools {
         if (limits.wait) await this.#awaitIdle(pool, address, limits)
       },
     }
+  }
+
+  async #setState(
+    pool: string,
+    server: string,
+    state: 'up' | 'drain' | 'down',
+    options: DrainOptions,
+  ): Promise<void> {
+    await this.#call('POST /v1/pools/state', { json: { pool, servers: [server], state } }, options)
+    if (options.wait && state !== 'up') await this.#awaitIdle(pool, server, options)
   }
 
   async #awaitIdle(pool: string, server: string, options: DrainOptions): Promise<void> {
@@ -171,12 +167,8 @@ export class Pools {
           ? `${node}: ${obstacle || 'has open connections'}`
           : [],
       )
-      throw new ClientError(
-        [`${server} may still have requests in progress`, ...causes].join('\n'),
-        {
-          code: 'STILL_BUSY',
-        },
-      )
+      const lines = [`${server} may still have requests in progress`, ...causes]
+      throw new ClientError(lines.join('\n'), { code: 'STILL_BUSY' })
     }
   }
 }

@@ -50,10 +50,9 @@ export function plainRoutesOf(
   const publicRoutes = new Map(
     [...routes].filter(([, route]) => publicNames.includes(route.operation.name)),
   )
-  const routeOf = ({ isVisitor, path }: PlainRequest) =>
-    (isVisitor ? publicRoutes : routes).get(path)
+
   return async request => {
-    const route = routeOf(request)
+    const route = (request.isVisitor ? publicRoutes : routes).get(request.path)
     if (route === undefined) return notFound(request, operations)
     if (!route.methods.includes(request.method)) return wrongMethod(route)
     try {

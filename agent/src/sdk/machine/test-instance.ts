@@ -1,16 +1,11 @@
 /** `test()` of the short form: an instance without a cluster, behind the same routes. It is restored after each call. */
+
 import { argumentsJson } from '../client/arguments.ts'
-import { type Query, withQuery } from '../client/encoding.ts'
-import type { StreamOptions } from '../client/events.ts'
+import { withQuery } from '../client/encoding.ts'
 import type { MemoryMachine } from './contract/api.ts'
 import { applyOrReject } from './contract/commands.ts'
 import type { PlainRoutes } from './contract/plain-routes.ts'
-import { TestWatchers } from './test-watch.ts'
-
-interface Input extends StreamOptions {
-  readonly json?: unknown
-  readonly query?: Query
-}
+import { type TestInput, TestWatchers } from './test-watch.ts'
 
 export function testInstance(machine: MemoryMachine, routes: PlainRoutes) {
   const watchers = new TestWatchers()
@@ -47,7 +42,7 @@ export function testInstance(machine: MemoryMachine, routes: PlainRoutes) {
     }
   }
 
-  const call = async (route: string, input: Input = {}): Promise<unknown> => {
+  const call = async (route: string, input: TestInput = {}): Promise<unknown> => {
     const [method = '', path = ''] = route.split(' ')
     const search = withQuery('', input.query)
     const body = Buffer.from(argumentsJson(input.json) ?? '')
@@ -56,7 +51,7 @@ export function testInstance(machine: MemoryMachine, routes: PlainRoutes) {
     if (response.status === 200) return reply
     throw refusalOf(reply)
   }
-  const watch = (route: string, input: Input = {}) =>
+  const watch = (route: string, input: TestInput = {}) =>
     watchers.watch(route, input, () => call(route, input))
   return Object.assign(call, { watch })
 }

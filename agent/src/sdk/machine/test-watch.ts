@@ -1,5 +1,14 @@
 /** `watch` of `test()`, so that an instance can stand in for `client.machine()`. */
+import type { Query } from '../client/encoding.ts'
 import type { StreamOptions } from '../client/events.ts'
+
+export interface TestInput extends StreamOptions {
+  readonly json?: unknown
+  readonly query?: Query
+  /** Only a machine with a database reads these two. */
+  readonly headers?: Readonly<Record<string, string>>
+  readonly idempotencyKey?: string
+}
 
 export class TestWatchers {
   readonly #waiting = new Set<() => void>()

@@ -1,4 +1,5 @@
 /** The routes for the data of deployed state machines. */
+
 import { z } from 'zod'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { featureLevelOf } from '../../../lib/pure/releases.ts'
@@ -6,10 +7,11 @@ import { hasLevelSoon, needsUpgrade } from '../../../platform/feature-level.ts'
 import { leaderReply } from '../../../platform/http/leader-forwarding.ts'
 import { THROUGH_GATEWAY } from '../../../platform/http/operation.ts'
 import { originOf } from '../../../platform/http/origin.ts'
-import { quote, type Refusal, refuse } from '../../../platform/http/reply.ts'
+import { OUTCOME_PROBLEMS, quote, type Refusal, refuse } from '../../../platform/http/reply.ts'
 import { type Request, type RouteOf, route } from '../../../platform/http/route.ts'
 import { catchUp } from '../../../platform/records.ts'
 import { NotServing } from '../../../store/api/node-api.ts'
+import type { Origin } from '../../../types/changes.ts'
 import {
   chunk,
   downloadRequest,
@@ -30,8 +32,12 @@ import {
 } from '../../../types/machine-data.ts'
 import { MACHINE_PARTS_PATH } from '../../../types/machine-parts.ts'
 import {
+  type ChangedRows,
   changedRows,
+  changedRowsText,
   MACHINE_REPAIR_PATH,
+  REPAIR_LIMITS,
+  type RepairRequest,
   repairRequest,
   SQL_REFUSED,
 } from '../../../types/machine-repair.ts'
@@ -39,9 +45,9 @@ import type { DeployedMachine } from '../machine.ts'
 import { ProcessGone } from '../processes/machine-process.ts'
 import { checkManager, FOR_MANAGERS } from '../rights.ts'
 import type { Service } from '../routes.ts'
+import { changedObject } from './deployment.ts'
 import { storedParts } from './new-code.ts'
-import { repair } from './repair.ts'
-import { missingText, requireRunning } from './transfers.ts'
+import { missingText, requireRunning, type Transfers } from './transfers.ts'
 
 /** A repair may wait for a deployment, and then store a large batch. */
 const REPAIR_ANSWER_MS = 60_000
@@ -187,5 +193,47 @@ async function select(machine: DeployedMachine, sql: string): Promise<SqlRows> {
     throw new Error(
       `${error.message}. A query may take ${SELECT_LIMITS.ms / 1000} s; run a longer one on the file of "machine export"`,
     )
+  }
+}
+
+/**
+ * `machine query --write`, on the leader. The state machine's process runs the SQL as a command with a key, and writer.ts stores its batch
+ * together with the entry in the history.
+ * A machine takes one repair at a time, which also bounds the memory for their SQL. @throws NotServing
+ */
+async function repair(
+  machine: DeployedMachine,
+  transfers: Transfers,
+  { name, upload, key, dryRun }: RepairRequest,
+  origin: Origin,
+): Promise<ChangedRows | Refusal> {
+  const { writer } = machine
+  if (machine.current()?.head.database === undefined)
+    return refuse(400, SQL_REFUSED, `${name} keeps its state in memory, so it has no SQL`)
+  const process = requireRunning(machine)
+  if (writer.describeRepair !== null) throw new NotServing(`other SQL is changing ${name} now`)
+  const deployment = machine.current()?.deployment ?? null
+  const object = changedObject(name, deployment, deployment)
+  // Monitors read the history, so it has nothing of the SQL. Even a hash would let them test a guess.
+  writer.describeRepair = changed => ({
+    origin,
+    objects: [{ ...object, after: { ...object.after, changedRows: changed.rows } }],
+    summary: `ran SQL that changed ${changedRowsText(name, changed)}`,
+  })
+  try {
+    const outcome = await transfers.useUpload(
+      { id: upload, name, bytesMax: REPAIR_LIMITS.bytes },
+      sql => process.call('repair', sql, dryRun ? null : key),
+    )
+    const { status, code, detail } = OUTCOME_PROBLEMS.unknown
+    if (outcome === 'unknown') return refuse(status, code, detail)
+    if (!('refusal' in outcome)) return outcome
+    return refuse(400, SQL_REFUSED, `${outcome.refusal}. Nothing was changed`)
+  } catch (error) {
+    // The SQL may have ended the process, so this status is one that clients do not retry.
+    if (error instanceof ProcessGone) return refuse(500, 'INTERNAL', error.message)
+    throw error
+  } finally {
+    writer.describeRepair = null
   }
 }

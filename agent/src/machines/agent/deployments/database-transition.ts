@@ -5,10 +5,9 @@
  *     new data          migrations on an empty or uploaded file ─► store its parts ─► freeze ─► a new head with the code
  */
 
+import { sizeText } from '../../../lib/pure/format.ts'
 import type { Operation } from '../../../store/api/kv/transaction.ts'
 import { DATABASE_MIB } from '../../../types/machines.ts'
-import type { Migrated } from '../../shared/database-protocol.ts'
-import { mibText } from '../../shared/mib-text.ts'
 import type { NewBatch, StateSource } from '../../shared/protocol.ts'
 import { type Claim, type Current, type Head, Overtaken } from '../records.ts'
 import {
@@ -79,7 +78,7 @@ export class MigrationTransition implements Transition {
     const bytesBefore = machine.current()?.head.mark.stateBytes ?? 0
     this.stateBytes = migrated.batch.stateBytes ?? bytesBefore
     this.migrations = migrated.applied
-    addWarnings(this.#context, migrated)
+    for (const warning of migrated.warnings) this.#context.warnings.add(warning)
     // A database above its limit must still take new code, which may bring the command that deletes rows.
     const hasGrown = migrated.applied > 0 && this.stateBytes > bytesBefore
     if (hasGrown || request.maxStateMib !== undefined)
@@ -124,7 +123,7 @@ export class CreationTransition implements Transition {
     this.migrations = created.applied
     this.takenAsDone = created.takenAsDone
     this.#digest = created.digest
-    addWarnings(this.#context, created)
+    for (const warning of created.warnings) this.#context.warnings.add(warning)
     requireWithinLimit(this.#context, this.stateBytes)
     if (claim === null) return
     this.#file = await storeFile({
@@ -155,16 +154,12 @@ export class CreationTransition implements Transition {
   }
 }
 
-function addWarnings({ warnings }: TransitionContext, migrated: Migrated): void {
-  for (const warning of migrated.warnings) warnings.add(warning)
-}
-
 function requireWithinLimit(
   { deployment: { stateBytesMax } }: TransitionContext,
   bytes: number,
 ): void {
   if (bytes <= stateBytesMax) return
   throw new DeploymentRefused(
-    `the database would have ${mibText(bytes)}, above its limit of ${mibText(stateBytesMax)}. Raise that with --max-state, up to ${DATABASE_MIB.max}`,
+    `the database would have ${sizeText(bytes)}, above its limit of ${sizeText(stateBytesMax)}. Raise that with --max-state, up to ${DATABASE_MIB.max}`,
   )
 }

@@ -6,6 +6,7 @@
 
 import { hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
+import { sizeText } from '../../../lib/pure/format.ts'
 import { featureLevelOf } from '../../../lib/pure/releases.ts'
 import { recordChange } from '../../../platform/history/record.ts'
 import type { Env } from '../../../sdk/machine/contract/caller.ts'
@@ -13,6 +14,8 @@ import { BUILT_IN_ENGINES } from '../../../store/api/built-in-names.ts'
 import type { Operation } from '../../../store/api/kv/transaction.ts'
 import type { Origin } from '../../../types/changes.ts'
 import {
+  DATA_EXISTS,
+  DATABASE_MIB,
   type Deployed,
   type DeployRequest,
   MACHINES_MAX,
@@ -20,8 +23,7 @@ import {
 } from '../../../types/machines.ts'
 import type { Loaded } from '../../shared/protocol.ts'
 import type { DeployedMachine, MachineAgent } from '../machine.ts'
-import { usualNodeEnv } from '../processes/environment.ts'
-import type { MachineProcess } from '../processes/machine-process.ts'
+import { type MachineProcess, usualNodeEnv } from '../processes/machine-process.ts'
 import { type SideOptions, sideProcess } from '../processes/side-process.ts'
 import {
   Claim,
@@ -32,13 +34,12 @@ import {
   Overtaken,
   writeRows,
 } from '../records.ts'
-import { type TrialContext, trialLogOf } from '../reports/trial-log.ts'
+import { type LineSink, MachineLog } from '../reports/machine-log.ts'
 import { CreationTransition, MigrationTransition } from './database-transition.ts'
-import { isImport, requireNoLoss, stateLimitOf } from './deployment-checks.ts'
 import { MemoryTransition } from './memory-transition.ts'
 import { type NewCode, newCodeOf } from './new-code.ts'
-import { NextSecrets } from './next-secrets.ts'
 import type { Standby } from './standby.ts'
+import { NextSecrets } from './stored-secrets.ts'
 import {
   DeploymentRefused,
   type Planned,
@@ -331,4 +332,104 @@ function isSame(old: Deployment, next: Planned): boolean {
     old.stateBytesMax === next.stateBytesMax &&
     old.secrets?.id === next.secrets?.id
   )
+}
+
+interface TrialContext {
+  readonly log: MachineLog
+  /** The state machine that was last deployed from a file of this name. */
+  machineFrom(file: string): DeployedMachine | undefined
+}
+
+interface TrialLog {
+  readonly log: LineSink
+  /** Call it if the code does not load. @throws its argument */
+  onFailure(error: unknown): never
+}
+
+/**
+ * A deployment usually loads the code twice, and both loads print the same lines. So the lines of the first load are logged
+ * only if it fails.
+ * @param machine null for the first load, which finds out the machine's name
+ */
+function trialLogOf(
+  context: TrialContext,
+  machine: DeployedMachine | null,
+  file: string,
+): TrialLog {
+  // The file is the best guess at the name.
+  const likely = machine ?? context.machineFrom(file)
+  const version = (likely?.current()?.deployment.version ?? 0) + 1
+  const log = context.log.sinkFor(likely?.records.name ?? '', version, !machine && !!likely)
+  const held = new MachineLog()
+  return {
+    log: machine === null ? held.sinkFor('', version) : log,
+    onFailure(error) {
+      for (const line of held.after(0)) log(line, line.dropped)
+      throw error
+    },
+  }
+}
+
+/** Whether the request replaces the data by an uploaded file. It is false for a request that is sent again after it has succeeded. */
+function isImport({ from }: DeployRequest, before: Current | null): boolean {
+  return from !== undefined && from !== before?.head.database?.id
+}
+
+function requireFittingOptions(request: DeployRequest, hasDatabase: boolean): void {
+  if (request.migratedTo !== undefined && request.from === undefined)
+    throw new DeploymentRefused('--migrated-to needs --from')
+  if (!hasDatabase && request.from !== undefined)
+    throw new DeploymentRefused(
+      '--from needs a state machine with a database, which has "migrations"',
+    )
+  if (!hasDatabase && Object.keys(request.env ?? {}).length > 0)
+    throw new DeploymentRefused(
+      '--env-file needs a state machine with a database, which has "migrations"',
+    )
+  if (hasDatabase && request.replay)
+    throw new DeploymentRefused(
+      '--replay is for state machines in memory; with a database, no command runs again',
+    )
+}
+
+/** No deployment drops a state, unless the operator has agreed. */
+function requireNoLoss(
+  request: DeployRequest,
+  { name, hasDatabase }: Loaded,
+  before: Current | null,
+): void {
+  requireFittingOptions(request, hasDatabase)
+  if (before === null) return
+  if (isImport(request, before)) {
+    if (request.replace || request.dryRun) return
+    const size = sizeText(before.head.mark.stateBytes)
+    throw new DeploymentRefused(
+      `${name} has ${size} of data, which the file would replace`,
+      DATA_EXISTS,
+    )
+  }
+  if (hasDatabase === (before.head.database !== undefined)) return
+  throw new DeploymentRefused(
+    hasDatabase
+      ? `${name} keeps its state in memory, and this file has a database. Save the state with "machine export", and deploy with --from`
+      : `${name} has a database, and this file keeps its state in memory. Save the data with "machine export", and run "machine remove" first`,
+  )
+}
+
+function stateLimitOf(
+  { maxStateMib }: DeployRequest,
+  { hasDatabase }: Loaded,
+  before: Current | null,
+): number {
+  // The request's schema refuses a still higher limit with the same status and code.
+  if (!hasDatabase && (maxStateMib ?? 0) > STATE_MIB.max)
+    throw new DeploymentRefused(
+      `a state in memory may have ${STATE_MIB.max} MiB at most; more needs a database`,
+      'BAD_BODY',
+      400,
+    )
+  if (maxStateMib !== undefined) return maxStateMib * MIB
+  if (before !== null && hasDatabase === (before.head.database !== undefined))
+    return before.deployment.stateBytesMax
+  return (hasDatabase ? DATABASE_MIB : STATE_MIB).default * MIB
 }

@@ -3,11 +3,11 @@
  *
  *     restore a copy of the state ─► samples ─► freeze the running version ─► restore its last state ─► store
  */
-import { setTimeout as pause } from 'node:timers/promises'
+import { pollUntil } from '../../../lib/os/wait.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
+import { sizeText } from '../../../lib/pure/format.ts'
 import type { Operation } from '../../../store/api/kv/transaction.ts'
 import { STATE_MIB } from '../../../types/machines.ts'
-import { mibText } from '../../shared/mib-text.ts'
 import type { StateSource, Taken } from '../../shared/protocol.ts'
 import { type Claim, newId, Overtaken } from '../records.ts'
 import {
@@ -18,8 +18,7 @@ import {
 } from './transition.ts'
 
 /** How long a deployment waits for the running version to have its state, as after a restart. */
-const RUNNING_WAIT_MS = 30_000
-const POLL_MS = 50
+const RUNNING_WAIT = { timeoutMs: 30_000, pollMs: 50 }
 /** A state that a deployment makes so much smaller has probably not been understood. */
 const SHRUNK = { BYTES_MIN: 1024, SHARE: 0.1 }
 
@@ -103,14 +102,13 @@ export class MemoryTransition implements Transition {
     if (loss !== null) this.#refuseLoss(loss)
     if (taken.stateBytes <= stateBytesMax) return taken
     throw new DeploymentRefused(
-      `the state has ${mibText(taken.stateBytes)}, above its limit of ${mibText(stateBytesMax)}. Raise that with --max-state, up to ${STATE_MIB.max}, or let restore leave something out`,
+      `the state has ${sizeText(taken.stateBytes)}, above its limit of ${sizeText(stateBytesMax)}. Raise that with --max-state, up to ${STATE_MIB.max}, or let restore leave something out`,
     )
   }
 
   async #snapshotOfRunning(isThorough: boolean): Promise<StateSource> {
     const { machine } = this.#context
-    for (let ms = 0; ms < RUNNING_WAIT_MS && machine.state === 'starting'; ms += POLL_MS)
-      await pause(POLL_MS)
+    await pollUntil(() => machine.state !== 'starting', RUNNING_WAIT)
     if (machine.findings.halt !== null)
       throw new DeploymentRefused(
         `no node can repeat ${machine.findings.halt}. To go on with what a replay gives, deploy with --replay --force`,

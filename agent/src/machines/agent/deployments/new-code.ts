@@ -1,11 +1,18 @@
 /** The code and the assets of a deployment, on the leader. They come whole, or in parts: see types/machine-parts.ts. */
+
 import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
 import { bufferOf } from '../../../lib/os/buffers.ts'
+import { gunzipAside, UnpacksTooLarge } from '../../../lib/os/unpack.ts'
 import { ByteReader } from '../../../lib/pure/bytes.ts'
 import { sizeText } from '../../../lib/pure/format.ts'
+import { requireShallowJson, TooDeep } from '../../../lib/pure/nesting.ts'
 import type { RecordReader } from '../../../platform/records.ts'
 import { PARTS, PARTS_MISSING } from '../../../types/machine-parts.ts'
-import type { DeployRequest } from '../../../types/machines.ts'
+import {
+  BUNDLE_BYTES_MAX,
+  type DeployRequest,
+  PACKED_CODE_BYTES_MAX,
+} from '../../../types/machines.ts'
 import { hashOfPart } from '../../shared/database-formats.ts'
 import type { MachineAgent } from '../machine.ts'
 import {
@@ -16,7 +23,6 @@ import {
   Overtaken,
   PARTS_AT_ONCE,
 } from '../records.ts'
-import { nameInBundle } from './bundle-text.ts'
 import { takeUpload } from './transfers.ts'
 import { DeploymentRefused, refusing } from './transition.ts'
 
@@ -113,4 +119,30 @@ async function joined(
     if (parts.push(part) % PARTS_AT_ONCE === 0) await yieldToEventLoop()
   }
   return Buffer.concat(parts)
+}
+
+/** @throws Error if the bundle is damaged or beyond a limit */
+async function textOf(packed: Buffer): Promise<string> {
+  const text = (await gunzipAside(packed, BUNDLE_BYTES_MAX)).toString()
+  requireShallowJson(text)
+  return text
+}
+
+/** Says which limit a bundle exceeds; null if none. The state machine's process reports other faults. */
+export async function exceededLimit(packed: Buffer): Promise<string | null> {
+  if (packed.length > PACKED_CODE_BYTES_MAX)
+    return `the bundle exceeds ${PACKED_CODE_BYTES_MAX} bytes`
+  const error = await textOf(packed).catch((error: unknown) => error)
+  const isLimit = error instanceof UnpacksTooLarge || error instanceof TooDeep
+  return isLimit ? `the bundle is refused: ${error.message}` : null
+}
+
+/** Returns null if the bundle states no name, or is invalid. */
+async function nameInBundle(packed: Buffer): Promise<string | null> {
+  try {
+    const { name } = JSON.parse(await textOf(packed))
+    return typeof name === 'string' && /^[\w-]{1,64}$/.test(name) ? name : null
+  } catch {
+    return null
+  }
 }

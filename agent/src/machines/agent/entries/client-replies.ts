@@ -14,7 +14,6 @@ import {
 import { LONG_REPLY_BYTES } from '../../../server/http/reply-memory.ts'
 import { VERDICT_HEADER, verdictHeaderOf } from '../../../types/machine-requests.ts'
 import type { Answer } from '../requests/requests.ts'
-import { sendBody } from '../requests/streams/send-body.ts'
 
 /** The limit for a streamed body that the fast path has to collect. */
 const COLLECTED_BYTES_MAX = 32 * 2 ** 20
@@ -82,3 +81,19 @@ const OWN_HEADERS: ReadonlySet<string> = new Set([
   ...['index', 'term', 'node', 'served-by', 'leader', 'staleness-ms'].map(name => `x-raft-${name}`),
   VERDICT_HEADER,
 ])
+
+/**
+ * Sends a streamed body. If either end closes early, the other is destroyed. `pipeline` would make several errors for each client
+ * that leaves, and thousands of watchers that leave together would keep a leader from its heartbeats.
+ */
+export function sendBody(body: Readable, outgoing: ServerResponse): void {
+  const close = (): void => {
+    if (body.readableEnded) return
+    body.destroy()
+    outgoing.destroy()
+  }
+  body.on('error', close).once('close', close)
+  outgoing.on('error', close).once('close', close)
+  if (body.destroyed || outgoing.destroyed) close()
+  else body.pipe(outgoing)
+}

@@ -12,7 +12,7 @@ import type { AgentAddress } from '../../../platform/agent-client.ts'
 import type { Api } from '../../../platform/http/exchange.ts'
 import { OUTCOME_PROBLEMS } from '../../../platform/http/reply.ts'
 import { Batching } from '../../../store/node/batching.ts'
-import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
+import { UNAVAILABLE } from '../../shared/client-problems.ts'
 import type { Answer } from '../requests/requests.ts'
 import {
   ANSWER_HEADER,

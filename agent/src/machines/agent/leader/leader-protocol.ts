@@ -9,10 +9,10 @@
  */
 
 import { z } from 'zod'
+import { IDEMPOTENCY_KEY_PATTERN } from '../../../platform/http/head.ts'
 import type { Problem } from '../../../platform/http/reply.ts'
 import type { ResponseHeaders } from '../../shared/protocol.ts'
-import { refusalWith, type Verdict } from '../../shared/request-state.ts'
-import { requestHead, routeStage } from '../requests/request-head.ts'
+import { ROUTE_STAGES, refusalWith, type Verdict } from '../../shared/request-state.ts'
 
 export const LEADER_PATH = '/v1/cluster/machine-requests'
 /** Marks a response of the route's handler. Any other refuses the sending agent, and is not for its client. */
@@ -24,6 +24,34 @@ export const ANSWER_HEADER = 'x-raft-answer'
 export const UPLOAD_HEADER = 'x-raft-upload'
 export const BATCH_REQUESTS_MAX = 256
 
+/**
+ * Checks a request for a state machine, without its body, when another agent or a machine's process describes it.
+ * Neither an edge nor a process is trusted, so all other fields are dropped.
+ */
+export const requestHead = z.object({
+  method: z.string().regex(/^[A-Z-]+$/),
+  path: z.string().startsWith('/'),
+  search: z.string().regex(/^(?:\?|$)/),
+  headers: z.array(z.string()),
+  idempotencyKey: z.string().regex(IDEMPOTENCY_KEY_PATTERN).nullable(),
+  author: z.string().nullable(),
+  caller: z.object({
+    address: z.string().nullable(),
+    user: z.string().nullable(),
+    token: z.string().nullable().default(null),
+    isOperator: z.literal(true).exactOptional(),
+    site: z
+      .object({
+        origin: z.string(),
+        prefix: z.string(),
+        accessFields: z.array(z.string()).optional(),
+      })
+      .nullable(),
+  }),
+})
+
+export const routeStage = z.enum(ROUTE_STAGES)
+
 /** `bytes` is the length of the request's body. Only voters may send a `route`. */
 const batched = requestHead.extend({
   name: z.string(),
@@ -32,7 +60,7 @@ const batched = requestHead.extend({
     .object({ id: z.string().max(100), deployment: z.string(), stage: routeStage })
     .exactOptional(),
 })
-/** The route has returned. With `isOver`, its stream and its `waitUntil` have ended too. `id` may name a group: see route-ids.ts. */
+/** The route has returned. With `isOver`, its stream and its `waitUntil` have ended too. `id` may name a group: see open-routes.ts. */
 const endedRoute = z.object({
   name: z.string(),
   id: z.string(),

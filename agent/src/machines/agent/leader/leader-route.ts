@@ -1,5 +1,6 @@
 /** Takes the requests that other agents send with `batches.ts`. They are never passed on again. */
 
+import { randomUUID } from 'node:crypto'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { finished } from 'node:stream'
 import type { z } from 'zod'
@@ -21,10 +22,15 @@ import type { RouteOf } from '../../../platform/http/route.ts'
 import { callerIdOf } from '../../shared/caller-id.ts'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import { type Holder, Shares } from '../admission/shares.ts'
-import { afterBody, readUpload, TOO_MANY_UPLOADS, weightOfUpload } from '../admission/uploads.ts'
+import {
+  afterBody,
+  Bodies,
+  readUpload,
+  TOO_MANY_UPLOADS,
+  weightOfUpload,
+} from '../admission/uploads.ts'
 import { replyOf, sendOrStream } from '../entries/client-replies.ts'
 import { callerOfClient, keyOfMachine } from '../entries/client-route.ts'
-import { Bodies } from '../entries/visitors/bodies.ts'
 import { askHere, type Visitors } from '../entries/visitors/visitors.ts'
 import type { Answer } from '../requests/requests.ts'
 import {
@@ -36,7 +42,6 @@ import {
   sentVerdict,
   UPLOAD_HEADER,
 } from './leader-protocol.ts'
-import { Parked } from './parked.ts'
 
 /** Room for the longest list of commands, and for the requests that precede it in its batch. */
 const BODY_BYTES_MAX = VISITOR_LIMITS.commandsBytes + 2 ** 21
@@ -52,6 +57,39 @@ const BAD_HEAD = refuse(
   'BAD_BODY',
   'the first line of the body describes neither a batch nor a parked response',
 )
+
+const KEPT_MS = 10_000
+
+type Response = Extract<Answer, { kind: 'response' }>
+
+/** The leader keeps here the responses that do not fit into the answers of a batch, until their agents fetch them. */
+class Parked {
+  /** The key is a ticket. Each function frees the response's memory, and returns the response. */
+  readonly #takers = new Map<string, () => Response>()
+  readonly #memory = new Shares(VISITOR_LIMITS.repliesBytes)
+
+  /** @returns its ticket, or null if there is no memory for it */
+  add(response: Response, holder: Holder): string | null {
+    const share = this.#memory.take(holder, response.body?.length || 1)
+    if (share === null) {
+      response.stream?.destroy()
+      return null
+    }
+    const ticket = randomUUID()
+    const expiry = setTimeout(() => this.take(ticket)?.stream?.destroy(), KEPT_MS).unref()
+    this.#takers.set(ticket, () => {
+      clearTimeout(expiry)
+      share.release()
+      this.#takers.delete(ticket)
+      return response
+    })
+    return ticket
+  }
+
+  take(ticket: string): Response | null {
+    return this.#takers.get(ticket)?.() ?? null
+  }
+}
 
 interface Context {
   readonly api: Api

@@ -1,7 +1,6 @@
 /** Tracks the routes on other voters that send their commands to this leader. */
 import type { NodeStatus } from '../../../store/api/node-api.ts'
-import { OpenRoutes } from '../../shared/open-routes.ts'
-import { isRouteGroup, routesOf } from '../../shared/route-ids.ts'
+import { isRouteGroup, OpenRoutes, routesOf } from '../../shared/open-routes.ts'
 import type { EndedRoute } from './leader-protocol.ts'
 
 export class RemoteRoutes {

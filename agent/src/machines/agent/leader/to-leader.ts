@@ -63,7 +63,7 @@ interface Post {
   read(incoming: IncomingMessage, onHeard: () => void): Promise<void>
 }
 
-/** Fetches the responses that the leader has kept: see parked.ts. */
+/** Fetches the responses that the leader has kept: see `Parked` in leader-route.ts. */
 export class ParkedFetcher {
   readonly #streams = new Shares(VISITOR_LIMITS.leaderStreams)
 
@@ -105,13 +105,13 @@ export class ParkedFetcher {
     const verdict = receivedVerdict(sent, status)
     const head = {
       id: 0,
-      kind: 'response',
+      kind: 'response' as const,
       status,
       headers,
       index,
       verdict,
       hasWritten: true,
-    } as const
+    }
     if (
       received['transfer-encoding'] === undefined &&
       Number(received['content-length'] ?? 0) <= COLLECTED_BYTES_MAX

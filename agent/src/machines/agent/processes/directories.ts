@@ -17,7 +17,7 @@ import { codeOf } from '../../../lib/os/files.ts'
 import { temporaryDirectory } from '../../../lib/os/temporary-directory.ts'
 import type { Agent } from '../../../server/feature.ts'
 import type { ChangeFeed } from '../../../store/engines/kv/change-feed.ts'
-import type { Place } from '../../shared/database-protocol.ts'
+import type { Place } from '../../shared/protocol.ts'
 import { newId } from '../records.ts'
 
 /** An upload or export is deleted if its client is silent for so long. */

@@ -1,15 +1,19 @@
 /** The agent's end of a process that runs one version of a deployed state machine, with its limits. */
 
+import type { Readable } from 'node:stream'
 import { setTimeout as pause } from 'node:timers/promises'
 import { Child, type ChildOptions, type Ending } from '../../../lib/children/child.ts'
 import type { Cancel, Clock } from '../../../lib/os/clock.ts'
+import { isDevAgent } from '../../../lib/os/dev-agent.ts'
+import { SAVING_ENVIRONMENT } from '../../../lib/os/heap-growth.ts'
+import { NETWORK_VARIABLES } from '../../../lib/os/network-variables.ts'
+import { MACHINE_MARK } from '../../../lib/os/process-sockets.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { STATE_MIB } from '../../../types/machines.ts'
 import type { Handler } from '../../shared/handler-note.ts'
 import type { AgentEnd, OutputLine, ProcessEnd, Snapshot, View } from '../../shared/protocol.ts'
 import type { LineSink } from '../reports/machine-log.ts'
-import { environmentOf } from './environment.ts'
-import { ErrorOutput } from './error-output.ts'
+import { tmpOf } from './directories.ts'
 import { checkMessage } from './message-checks.ts'
 import { NoteFile } from './note-file.ts'
 import { type Confinement, NEEDS_NEW_SANDBOX } from './sandbox/sandbox.ts'
@@ -107,6 +111,42 @@ interface ProcessOptions extends Owner, Surroundings {
   readonly stateBytesMax: number
   /** With null, the process gets the agent's. */
   readonly nodeEnv: string | null
+}
+
+const KEPT_BYTES = 16 * 1024
+const LINES_MAX = 8
+const LINE_CHARS_MAX = 200
+/** After each part of this size, the agent reads nothing for `PAUSE_MS`. So a flood slows down the machine, and not the agent. */
+const BURST_BYTES = 64 * 1024
+const PAUSE_MS = 10
+/** Matches blank lines, and the frames of JavaScript and of native code, which would push the error itself out. */
+const NOISE = /^\s*(?:$|at |\d+: 0x)/
+
+/** Passes the stderr of a state machine's process on to the agent's, and keeps its end, which says why a start has failed. */
+class ErrorOutput {
+  #kept = Buffer.alloc(0)
+
+  follow(stderr: Readable): void {
+    // The agent must outlive the reader of its own stderr.
+    if (process.stderr.listenerCount('error') === 0) process.stderr.on('error', () => {})
+    let burstBytes = 0
+    stderr.on('error', () => {})
+    stderr.on('data', (chunk: Buffer) => {
+      this.#kept = Buffer.concat([this.#kept, chunk]).subarray(-KEPT_BYTES)
+      process.stderr.write(chunk)
+      burstBytes += chunk.length
+      if (burstBytes < BURST_BYTES) return
+      burstBytes = 0
+      stderr.pause()
+      setTimeout(() => stderr.resume(), PAUSE_MS)
+    })
+  }
+
+  lastLines(): string[] {
+    const lines = this.#kept.toString().split('\n')
+    const telling = lines.filter(line => !NOISE.test(line))
+    return telling.slice(-LINES_MAX).map(line => line.slice(0, LINE_CHARS_MAX))
+  }
 }
 
 export class MachineProcess {
@@ -268,4 +308,40 @@ export class MachineProcess {
     await this.call('probe').catch(() => {})
     this.#isProbeDue = true
   }
+}
+
+/** A process gets only these of the agent's variables. */
+const PASSED_ON = [
+  ...['PATH', 'HOME', 'LD_LIBRARY_PATH', 'NODE_USE_ENV_PROXY'],
+  ...NETWORK_VARIABLES,
+  ...Object.keys(SAVING_ENVIRONMENT),
+]
+
+/** The `NODE_ENV` of new deployments, and of all machines with a database. */
+export function usualNodeEnv(): string {
+  return isDevAgent() ? 'development' : 'production'
+}
+
+/**
+ * The variables with which a state machine's process starts. The process adds the machine's secrets: see process/secrets.ts.
+ * The time zone and the locale are the same on all nodes.
+ * @param nodeEnv null: that of the agent, see `Deployment.nodeEnv`
+ */
+function environmentOf(home: string, nodeEnv: string | null): NodeJS.ProcessEnv {
+  const { NODE_ENV } = process.env
+  const passed = Object.entries(process.env).filter(
+    ([name, value = '']) => PASSED_ON.includes(name) && !hasProxyLogin(name, value),
+  )
+  return {
+    ...Object.fromEntries(passed),
+    [MACHINE_MARK]: '1',
+    NODE_ENV: nodeEnv ?? NODE_ENV,
+    TMPDIR: tmpOf(home),
+    TZ: 'UTC',
+    LC_ALL: 'en_US.UTF-8',
+  }
+}
+
+function hasProxyLogin(name: string, value: string): boolean {
+  return /_proxy$/i.test(name) && value.includes('@')
 }

@@ -1,108 +1,31 @@
 /**
  * The checks of all that a state machine's process sends. Any package that the machine imports can write to the channel, so the agent uses
- * only what these schemas return. A message that does not fit ends the process. What an honest machine can cause, such as a long
- * error text, is cut or left out instead.
+ * only what these schemas return. A message that does not fit ends the process. The schemas of the data are in
+ * ../../shared/process-schemas.ts.
  *
  * A new call, reply or field in shared/protocol.ts is a type error until it has a schema here.
  */
+import { unescape as unescapeUrl } from 'node:querystring'
 import { z } from 'zod'
 import type { Check } from '../../../lib/children/channel.ts'
-import { BEYOND_LATIN1 } from '../../../lib/children/plain-data.ts'
-import { decodeOrNull } from '../../../lib/pure/bytes.ts'
+import { HOP_BY_HOP } from '../../../server/http/hop-by-hop.ts'
 import { WHOLE_DATABASE_MS } from '../../../types/machine-data.ts'
-import { LOG_CHARS_MAX, TIME_MS_MAX } from '../../../types/machine-logs.ts'
 import { PARTS } from '../../../types/machine-parts.ts'
 import { changedRows } from '../../../types/machine-repair.ts'
-import { DATABASE_MIB, MACHINE_NAME } from '../../../types/machines.ts'
-import { CALL_SECONDS, HANDLERS_MAX } from '../../shared/call-counts.ts'
-import { decodeBatch, PART_BYTES } from '../../shared/database-formats.ts'
-import {
-  type AgentEnd,
-  type PassedResponse,
-  type ProcessEnd,
-  REPORTED_LINES_MAX,
+import * as schemas from '../../shared/process-schemas.ts'
+import type {
+  AgentEnd,
+  PassedResponse,
+  ProcessEnd,
+  ResponseHeaders,
 } from '../../shared/protocol.ts'
 import { VERDICTS } from '../../shared/request-state.ts'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
-import { requestHead, routeStage } from '../requests/request-head.ts'
-import { allowedHeaders } from './response-headers.ts'
+import { requestHead, routeStage } from '../leader/leader-protocol.ts'
 
-const MIB = 2 ** 20
-/** A file also has free pages, so it can be larger than the limit for its used ones. */
-const PARTS_MAX = (8 * DATABASE_MIB.max * MIB) / PART_BYTES
-/** A batch may be twice as large as the largest command. */
-const BATCH_BYTES_MAX = 8 * MIB
-const DAY_MS = 86_400_000
-/** A report keeps at most this many errors, and as many failing timers. */
-const REPORTED_MAX = 100
-const WARNINGS_MAX = 1_000
-
-/** Stops at the first bad item, where `z.array` would collect an issue for each of a million. Items beyond `kept` are left out. */
-function listOf<Item>(item: { parse(given: unknown): Item }, kept?: number) {
-  return z
-    .custom<unknown[]>(Array.isArray, 'expected a list')
-    .transform(items => items.slice(0, kept).map(each => item.parse(each)))
-}
-
-/** A slice alone would keep the whole text in memory. */
-function textOf(kept: number) {
-  return z
-    .string()
-    .transform(text => (text.length > kept ? structuredClone(text.slice(0, kept)) : text))
-}
-
-function bytesOf(max: number) {
-  const fits = (value: unknown): boolean => value instanceof Uint8Array && value.length <= max
-  return z.custom<Uint8Array>(fits, `expected at most ${max} bytes`)
-}
-
-/** The maximum is far below 2^53, so that the sums in the records stay integers. */
-const count = z
-  .int()
-  .min(0)
-  .max(2 ** 48)
-const time = z.number().min(0).max(TIME_MS_MAX)
-const request = z.int()
-const text = textOf(1_000)
-const longText = textOf(16_000)
-const line = text.transform(given => given.replace(/\p{Cc}+/gu, ' '))
-const warnings = listOf(longText, WARNINGS_MAX)
-const name = z.string().regex(MACHINE_NAME)
-const hash = z.string().regex(/^[0-9a-f]{32,64}$/)
-const digest = z.string().regex(/^[0-9a-f]{1,8}-[0-9a-f]{1,8}$/)
-const parts = count.max(PARTS_MAX)
-const part = bytesOf(2 * PART_BYTES)
+const { count, request, listOf, isBody } = schemas
 const nothing = z.unknown().transform((): void => {})
-const body = z.custom<string | null>(isBody, 'expected bytes')
-
-/** With a wider character, more bytes would be sent than `Content-Length` says. */
-function isBody(given: unknown): boolean {
-  return given === null || (typeof given === 'string' && !BEYOND_LATIN1.test(given))
-}
-
-const batch = z
-  .object({
-    after: count,
-    bytes: bytesOf(BATCH_BYTES_MAX),
-    ms: z
-      .number()
-      .min(0)
-      .transform(ms => Math.min(ms, DAY_MS)),
-    requests: listOf(request),
-    stateBytes: count.exactOptional(),
-    database: z
-      .object({ base: digest, digest, timeMs: time, repaired: changedRows.exactOptional() })
-      .exactOptional(),
-  })
-  .refine(({ database, bytes }) => !database || hasValidHead(bytes), 'expected a batch of pages')
-
-/** The head of a batch is checked, because its `attempt` becomes a part of keys. */
-function hasValidHead(bytes: Uint8Array): boolean {
-  const head = decodeOrNull(decodeBatch, bytes)
-  return head !== null && head.parts <= PARTS_MAX && /^[0-9a-f]{0,32}$/.test(head.attempt)
-}
-
-const storedRange = z.object({ parts: listOf(hash, PARTS.max), start: count, end: count })
+const storedRange = z.object({ parts: listOf(schemas.hash, PARTS.max), start: count, end: count })
 
 /** Each request pays for this check, and a schema of zod would take several times as long. */
 const response = {
@@ -139,52 +62,6 @@ function requireField(field: string, isValid: boolean): void {
   if (!isValid) throw new Error(`it has sent a response with an invalid ${field}`)
 }
 
-export const outputLine = z.object({
-  time,
-  number: z
-    .int()
-    .min(1)
-    .max(2 ** 40),
-  handler: textOf(200).nullable(),
-  kind: z.enum(['console', 'error']),
-  text: textOf(LOG_CHARS_MAX),
-})
-
-const callCounts = z.object({
-  handler: line.transform(given => given.slice(0, 100)),
-  buckets: listOf(count, CALL_SECONDS.length + 1),
-  seconds: z.number().min(0),
-  errors: count,
-  isFailing: z.boolean(),
-})
-
-const report = z.object({
-  state: z.enum(['starting', 'running', 'differs']),
-  isPublic: z.boolean().exactOptional(),
-  publicCommands: z.array(z.string()).exactOptional(),
-  findings: z.object({
-    halt: line.nullable(),
-    effects: listOf(z.enum(['timer', 'network'])).transform(effects => new Set(effects)),
-    lacksInterrupt: z.boolean().exactOptional(),
-    hasLateCommand: z.boolean().exactOptional(),
-    heapShare: z.number().min(0),
-  }),
-  errors: listOf(z.object({ time, part: line, message: text, at: line.nullable() }), REPORTED_MAX),
-  lines: listOf(outputLine, REPORTED_LINES_MAX.console + REPORTED_LINES_MAX.error),
-  calls: listOf(callCounts, HANDLERS_MAX + 1).exactOptional(),
-  timers: z
-    .object({
-      waiting: count,
-      overdue: count.exactOptional(),
-      // These are rows of a table, which an imported file may have filled.
-      failing: listOf(
-        z.object({ name: line.catch(''), count, attempts: count.catch(0) }),
-        REPORTED_MAX,
-      ),
-    })
-    .optional(),
-})
-
 const routeHead = requestHead.extend({
   id: request,
   caller: requestHead.shape.caller.exactOptional(),
@@ -197,57 +74,42 @@ const routeHead = requestHead.extend({
 /** The arguments of the calls that the process makes. */
 const CALLS = {
   readSnapshot: z.tuple([]),
-  readPart: z.tuple([z.string().regex(/^[\w-][\w/-]{0,127}$/), parts]),
+  readPart: z.tuple([z.string().regex(/^[\w-][\w/-]{0,127}$/), schemas.parts]),
   readBatches: z.tuple([count]),
   prepare: z.tuple([request]),
-  append: z.tuple([batch]),
+  append: z.tuple([schemas.batch]),
   sendCommands: z.tuple([routeHead, routeStage]),
   routeEnded: z.tuple([request, z.boolean()]),
   readBarrier: z.tuple([]),
   respond: z.tuple([listOf(response)]),
-  write: z.tuple([request, z.union([bytesOf(MIB), z.enum(['end', 'cut'])])]),
-  push: z.tuple([listOf(z.object({ requests: listOf(request), body }))]),
-  report: z.tuple([report]),
-  working: z.tuple([line.nullable(), z.number().min(0).max(WHOLE_DATABASE_MS).optional()]),
+  write: z.tuple([request, z.union([schemas.bytesOf(2 ** 20), z.enum(['end', 'cut'])])]),
+  push: z.tuple([listOf(schemas.newResult)]),
+  report: z.tuple([schemas.report]),
+  working: z.tuple([schemas.line.nullable(), z.number().min(0).max(WHOLE_DATABASE_MS).optional()]),
 } satisfies { [Name in keyof Sent]: z.ZodType<Sent[Name]> }
-
-const taken = z.object({
-  sequence: count,
-  commands: count,
-  parts,
-  bytes: count,
-  hash,
-  stateBytes: count,
-  stateHash: hash,
-})
-const checked = z.object({ taken, loss: longText.nullable(), warnings })
-const migrated = z.object({ applied: count, takenAsDone: longText.exactOptional(), warnings })
 
 /** The schemas of the process's replies to the agent's calls. */
 const REPLIES = {
-  load: z.object({
-    name,
-    isPlain: z.boolean(),
-    hasDatabase: z.boolean(),
-    samples: count,
-    refusal: longText.nullable().exactOptional(),
-    warning: longText.nullable().exactOptional(),
+  load: schemas.loaded,
+  tryState: schemas.checked,
+  keep: schemas.checked,
+  markAndKeep: schemas.taken.nullable(),
+  part: schemas.part,
+  create: schemas.migrated.extend({
+    digest: schemas.digest,
+    parts: schemas.parts,
+    usedBytes: count,
   }),
-  tryState: checked,
-  keep: checked,
-  markAndKeep: taken.nullable(),
-  part,
-  create: migrated.extend({ digest, parts, usedBytes: count }),
-  migrate: migrated.extend({ batch }),
-  batchPart: part,
-  fileParts: parts,
+  migrate: schemas.migrated.extend({ batch: schemas.batch }),
+  batchPart: schemas.part,
+  fileParts: schemas.parts,
   countOpenRoutes: count,
   drain: count,
   freeze: count,
   withdraw: z.boolean(),
   countLateWork: count,
-  filePart: z.object({ hash, packed: part.nullable() }),
-  repair: z.union([changedRows, z.object({ refusal: longText }), z.literal('unknown')]),
+  filePart: schemas.filePart,
+  repair: z.union([changedRows, z.object({ refusal: schemas.longText }), z.literal('unknown')]),
   select: z.object({
     columns: listOf(z.string()),
     rows: listOf(listOf(z.union([z.number(), z.string(), z.null()]))),
@@ -286,9 +148,12 @@ const replies = new Map<string, z.ZodType>(
 /** The agent acts on the class and the fields of an error, so only these get through. */
 const sentError = z.object({
   kind: z.enum(['', 'NotServing']).catch(''),
-  message: longText.catch('an error without a message'),
-  stack: longText.catch(''),
-  fields: z.object({ name: line.catch('Error'), code: line.optional().catch(undefined) }),
+  message: schemas.longText.catch('an error without a message'),
+  stack: schemas.longText.catch(''),
+  fields: z.object({
+    name: schemas.line.catch('Error'),
+    code: schemas.line.optional().catch(undefined),
+  }),
 })
 
 const envelope = z.object({
@@ -331,4 +196,34 @@ function parse<Value>(schema: z.ZodType<Value>, given: unknown, what: string): V
     const field = issue.path.findLast(key => typeof key === 'string')
     throw new Error(`it has sent an invalid ${what} (${field ? `${field}: ` : ''}${issue.message})`)
   }
+}
+
+/** A token and a field value of RFC 9110, the name in lower case. */
+const NAME = /^[a-z0-9!#$%&'*+.^_`|~-]+$/
+const NOT_IN_VALUE = /[^\t -~\x80-\xff]/
+/** Gateways and agents act on these headers. In nginx's variables, `_` and `-` are the same. */
+const OURS =
+  /^x[-_]raft[-_](?:index|term|node|served[-_]by|leader|staleness[-_]ms|noted|close|site|status|answer|verdict|claim)$/
+/** The gateway's internal locations. A machine may name any other, like every backend. */
+const OUR_LOCATION = /^\s*(?:@raft_|\/_raft\/)/
+/** The agent reads these headers, and expects one value for each. */
+const SINGLE = ['content-length', 'content-type', 'location']
+
+/** Which headers of a state machine's response the agent passes on. */
+function allowedHeaders(given: unknown): ResponseHeaders {
+  const headers: ResponseHeaders = {}
+  if (typeof given !== 'object' || given === null || given instanceof Uint8Array) return headers
+  for (const [name, value] of Object.entries(given)) {
+    if (!NAME.test(name) || OURS.test(name) || HOP_BY_HOP.includes(name)) continue
+    const values: unknown[] = Array.isArray(value) ? value : [value]
+    if (values.length > 0 && values.every(each => isAllowed(name, each)))
+      headers[name] = SINGLE.includes(name) ? values[0] : value
+  }
+  return headers
+}
+
+function isAllowed(name: string, value: unknown): boolean {
+  if (typeof value !== 'string' || NOT_IN_VALUE.test(value)) return false
+  if (name === 'content-length') return /^\d{1,15}$/.test(value)
+  return name !== 'x-accel-redirect' || !OUR_LOCATION.test(unescapeUrl(value))
 }

@@ -1,4 +1,5 @@
 /** The agent's end of ../../shared/handler-note.ts. The file has no name, so the process can change only its content. */
+
 import { randomUUID } from 'node:crypto'
 import { closeSync, constants, ftruncateSync, openSync, readSync, unlinkSync } from 'node:fs'
 import { devNull } from 'node:os'
@@ -7,8 +8,8 @@ import { z } from 'zod'
 import { privateTmp } from '../../../lib/os/temporary-directory.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { type Handler, NOTE_BYTES_MAX, NOTED_LINES_BYTES } from '../../shared/handler-note.ts'
+import { outputLine } from '../../shared/process-schemas.ts'
 import type { OutputLine } from '../../shared/protocol.ts'
-import { outputLine } from './message-checks.ts'
 
 /** The flag of Linux's open(2), which Node.js does not export. */
 const O_TMPFILE = 0o20000000 | constants.O_DIRECTORY

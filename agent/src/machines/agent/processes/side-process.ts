@@ -1,13 +1,12 @@
 /** A process that serves no requests: the trial of a deployment, or the one that makes an export. */
 
+import { UNAVAILABLE } from '../../shared/client-problems.ts'
 import type { StateSource } from '../../shared/protocol.ts'
-import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
 import type { DeployedMachine, MachineAgent } from '../machine.ts'
 import type { Current } from '../records.ts'
 import type { LineSink } from '../reports/machine-log.ts'
 import { viewOf } from '../view.ts'
-import { usualNodeEnv } from './environment.ts'
-import { MachineProcess, type Owner } from './machine-process.ts'
+import { MachineProcess, type Owner, usualNodeEnv } from './machine-process.ts'
 
 /** What the process works on. */
 export interface Subject {
@@ -36,20 +35,13 @@ export async function sideProcess(
   agent: MachineAgent,
   options: SideOptions,
 ): Promise<MachineProcess> {
-  const {
-    machine,
-    stateBytesMax = 0,
-    nodeEnv = usualNodeEnv(),
-    runsMachineCode,
-    isConfined,
-  } = options
+  const { machine, stateBytesMax = 0, nodeEnv = usualNodeEnv() } = options
   const { clock, directories, sandbox } = agent
   const common = { clock, stateBytesMax, nodeEnv, ...sideOwner(agent, options) }
-  if (machine !== null)
-    return new MachineProcess({
-      ...common,
-      ...(await machine.prepareHome(runsMachineCode, isConfined)),
-    })
+  if (machine !== null) {
+    const surroundings = await machine.prepareHome(options.runsMachineCode, options.isConfined)
+    return new MachineProcess({ ...common, ...surroundings })
+  }
   const id = directories.reserve('work')
   const release = (): void => directories.release(id)
   try {
@@ -86,12 +78,8 @@ export function sideOwner(
     view: () => {
       const { current = null, directory } = subject() ?? {}
       const place = machine && directory ? machine.placeOf(directory) : null
-      return viewOf(
-        current,
-        agent,
-        { isRetired: false, isDraining: false, mayRun: false, openRoutes: 0 },
-        place,
-      )
+      const flags = { isRetired: false, isDraining: false, mayRun: false, openRoutes: 0 }
+      return viewOf(current, agent, flags, place)
     },
     onEnd: () => {},
   }

@@ -1,11 +1,14 @@
 /** What clients and operators are told about the findings of a state machine in memory. No text quotes the state. */
 
 import { notServingProblem, type Problem } from '../../../platform/http/reply.ts'
+import type { NodeStatus } from '../../../store/api/node-api.ts'
 import { STATE_MIB } from '../../../types/machines.ts'
 import { fullProblem, SEE_SHOW } from '../../shared/client-problems.ts'
 import type { Found } from '../../shared/effect-problems.ts'
 import { type Findings, HEAP_SHARE } from '../../shared/protocol.ts'
+import type { DeployedMachine } from '../machine.ts'
 import type { Current } from '../records.ts'
+import { sendsCommands } from '../view.ts'
 
 export const HALTED: Problem = notServingProblem(
   `this state machine serves only local reads, because no node can repeat its stored commands; nothing was changed. An operator can ${SEE_SHOW}`,
@@ -44,4 +47,18 @@ export function problemsOfHeap({ heapShare }: Findings): Found[] {
       `Make the state smaller, or run "raft-nginx machine deploy FILE --max-state MIB": from ${STATE_MIB.default} up to ${STATE_MIB.max}, the heap grows with it`,
     ],
   ]
+}
+
+const RISK =
+  'has lost a command, because a route called it after its response had begun, on a node that does not lead'
+const REMEDY = 'Let the route pass that work to waitUntil before it responds, and deploy that'
+
+/** The problem of a route that calls a command after its response has begun, on a node from which the request must move. */
+export function lateCommandProblems(
+  { findings }: DeployedMachine,
+  { head }: Current,
+  status: NodeStatus,
+): Found[] {
+  if (!findings.hasLateCommand || (head.database && sendsCommands(status))) return []
+  return [['late-command', RISK, `${REMEDY}; or serve the route only from voters`]]
 }

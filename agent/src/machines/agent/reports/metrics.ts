@@ -3,7 +3,7 @@
 import type { Metrics } from '../../../platform/metrics.ts'
 import { FAILING_MACHINE } from '../../../types/alerts.ts'
 import type { MachineFacts, MachineOnNode } from '../../../types/machines.ts'
-import type { Total } from './handler-totals.ts'
+import type { Total } from './recent-output.ts'
 import type { Reports } from './reports.ts'
 
 type Known = MachineFacts & MachineOnNode & ReturnType<Reports['activity']>

@@ -1,14 +1,55 @@
 /** What a deployed state machine has reported on this node. It outlives the state machine's processes. */
 
 import { createErrorLog, type ErrorLog } from '../../../lib/os/error-log.ts'
+import { Histogram } from '../../../lib/pure/histogram.ts'
 import type { Logger } from '../../../lib/pure/logger.ts'
 import type { ConsoleLine, MachineError } from '../../../types/machines.ts'
-import { COMPARISON, type Failure, LOSSY_SNAPSHOT, type Report } from '../../shared/protocol.ts'
-import { HandlerTotals } from './handler-totals.ts'
+import { CALL_SECONDS, entryFor, FAILING } from '../../shared/call-counts.ts'
+import {
+  type CallCounts,
+  COMPARISON,
+  type Failure,
+  LOSSY_SNAPSHOT,
+  type Report,
+} from '../../shared/protocol.ts'
 import { MachineLog } from './machine-log.ts'
 
 export const ERRORS_MAX = 10
 export const LINES_MAX = 20
+
+export interface Total {
+  readonly seconds: Histogram
+  calls: number
+  errors: number
+  /** The handler counts as failing until this time, by the agent's monotonic clock. */
+  failingUntil: number
+}
+
+function newTotal(): Total {
+  return { seconds: new Histogram(CALL_SECONDS), calls: 0, errors: 0, failingUntil: 0 }
+}
+
+/** Adds up the calls of one version's handlers on this node. */
+export class HandlerTotals {
+  readonly byName: Map<string, Total> = new Map()
+
+  add(reported: readonly CallCounts[], nowMs: number): void {
+    for (const { handler, buckets, seconds, errors, isFailing } of reported) {
+      const total = entryFor(this.byName, handler, newTotal)
+      total.seconds.add(buckets, seconds)
+      total.calls += buckets.reduce((sum, count) => sum + count, 0)
+      total.errors += errors
+      if (isFailing) total.failingUntil = nowMs + FAILING.MS
+    }
+  }
+
+  /** Returns the names of the failing handlers, sorted. */
+  failing(nowMs: number): string[] {
+    return [...this.byName]
+      .flatMap(([name, total]) => (total.failingUntil > nowMs ? name : []))
+      .sort()
+  }
+}
 
 export class RecentOutput {
   /** Equal errors are listed once. */

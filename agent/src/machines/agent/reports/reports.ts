@@ -1,6 +1,6 @@
 /** What this node says about its deployed state machines, and the list that is made of the reports of all nodes. */
 
-import { namesText } from '../../../lib/pure/format.ts'
+import { namesText, sizeText } from '../../../lib/pure/format.ts'
 import { groupBy } from '../../../lib/pure/group-by.ts'
 import { type Query, silentNames } from '../../../platform/gather/topic.ts'
 import type { Agent } from '../../../server/feature.ts'
@@ -20,14 +20,16 @@ import {
 import type { FeatureProblem } from '../../../types/problems.ts'
 import { effectProblem, type Found } from '../../shared/effect-problems.ts'
 import { allowAdvice } from '../../shared/host-advice.ts'
-import { mibText } from '../../shared/mib-text.ts'
 import type { DeployedMachine } from '../machine.ts'
 import type { Machines } from '../machines.ts'
 import type { Current, Head } from '../records.ts'
-import type { HandlerTotals } from './handler-totals.ts'
-import { lateCommandProblems } from './late-commands.ts'
-import { haltProblem, problemsOfHeap, versionsText } from './memory-problems.ts'
-import { ERRORS_MAX, keyOfError, LINES_MAX } from './recent-output.ts'
+import {
+  haltProblem,
+  lateCommandProblems,
+  problemsOfHeap,
+  versionsText,
+} from './memory-problems.ts'
+import { ERRORS_MAX, type HandlerTotals, keyOfError, LINES_MAX } from './recent-output.ts'
 
 export const REPORT_PATH = '/v1/cluster/machine-report'
 
@@ -279,7 +281,7 @@ function problemsOfState(
 
 function problemsOfSize({ database, mark: { stateBytes } }: Head, bytesMax: number): Found[] {
   if (stateBytes < NEARLY_FULL * bytesMax) return []
-  const size = `its state has ${mibText(stateBytes)}, and the limit is ${mibText(bytesMax)}`
+  const size = `its state has ${sizeText(stateBytes)}, and the limit is ${sizeText(bytesMax)}`
   const { max } = database ? DATABASE_MIB : STATE_MIB
   const remedy = `Make the state smaller, or run "raft-nginx machine deploy FILE --max-state MIB", with up to ${max}`
   if (stateBytes <= (database ? FULL_DATABASE : 1) * bytesMax)

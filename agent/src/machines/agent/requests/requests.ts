@@ -7,7 +7,7 @@
  *
  * When a process ends, a request that is not clean gets 504, and never runs again (rule F3). Of the others:
  *
- * - The *culprit*, whose handler was running, gets 500, and culprits.ts holds its caller back.
+ * - The *culprit*, whose handler was running, gets 500, and `Culprits` holds its caller back.
  * - A *suspect* may have been the cause, as when the process has left no note. It goes to the next process, and gets 500 if it
  *   is suspected a second time.
  * - All other requests go to the next process.
@@ -23,7 +23,9 @@ import { notServingProblem, OUTCOME_PROBLEMS, type Problem } from '../../../plat
 import type { WaitLimit } from '../../../store/api/node-api.ts'
 import { isOverdue, WAITING_LIMITS } from '../../../store/node/write-queue.ts'
 import type { StoredRange } from '../../../types/machine-parts.ts'
-import { bugProblem, OTHER_VERSION } from '../../shared/client-problems.ts'
+import { callerIdOf } from '../../shared/caller-id.ts'
+import { bugProblem, OTHER_VERSION, ownProblem } from '../../shared/client-problems.ts'
+import { CULPRIT_REST_MS } from '../../shared/handler-note.ts'
 import {
   continuesRoute,
   type NewRequest,
@@ -35,7 +37,6 @@ import { type Holder, type Share, Shares } from '../admission/shares.ts'
 import { RemoteRoutes } from '../leader/remote-routes.ts'
 import type { MachineProcess, ProcessEnding } from '../processes/machine-process.ts'
 import { redirectsToken, withSealedToken } from '../processes/sandbox/exposure.ts'
-import { Culprits } from './culprits.ts'
 import type { StoredFiles } from './stored-files.ts'
 import { headerOf, wantsEvents } from './streams/event-source.ts'
 import { Streams } from './streams/streams.ts'
@@ -97,6 +98,41 @@ interface Pending {
 
 /** Returns the process that takes requests now. A `Problem` refuses them all, as when the machine is down. Null lets them wait. */
 export type Destination = () => MachineProcess | Problem | null
+
+/**
+ * If no other caller was waiting, only the culprit's requests for the same path are held back, and only for this time. One
+ * caller may stand for many clients, such as all users of a token.
+ */
+const PATH_REST_MS = 1_000
+
+/** Holds back the callers whose requests have ended a process. They would end the next one before it has served anybody else. */
+export class Culprits {
+  /**
+   * The callers that are held back. A null path means all paths. Only the end of a process adds an entry, so the map needs no
+   * limit.
+   */
+  readonly #rests = new Map<string, { readonly path: string | null; endsAt?: number }>()
+
+  /** @param unanswered all requests that the state machine has now */
+  add(culprit: NewRequest, unanswered: readonly NewRequest[]): void {
+    const caller = callerIdOf(culprit)
+    const hasHeldUpOthers = unanswered.some(request => callerIdOf(request) !== caller)
+    this.#rests.set(caller, { path: hasHeldUpOthers ? null : culprit.path })
+  }
+
+  /** Begins and ends the rests. Call it when a process can take requests. */
+  update(now: number): void {
+    for (const [caller, rest] of this.#rests) {
+      rest.endsAt ??= now + (rest.path === null ? CULPRIT_REST_MS : PATH_REST_MS)
+      if (now >= rest.endsAt) this.#rests.delete(caller)
+    }
+  }
+
+  holds(request: NewRequest): boolean {
+    const rest = this.#rests.size > 0 ? this.#rests.get(callerIdOf(request)) : undefined
+    return rest !== undefined && (rest.path === null || rest.path === request.path)
+  }
+}
 
 export class Requests {
   /** While the machine is halted, writes and consistent reads get this response. */
@@ -224,11 +260,7 @@ export class Requests {
     }
   }
 
-  #passOn(
-    pending: Pending,
-    process: MachineProcess,
-    response: Extract<PassedResponse, { kind: 'response' }>,
-  ): void {
+  #passOn(pending: Pending, process: MachineProcess, response: Response): void {
     if (response.index < pending.leadersIndex)
       Object.assign(response, { index: pending.leadersIndex })
     if (!pending.state.isClean) Object.assign(response, { hasWritten: true })
@@ -448,13 +480,11 @@ function isLocalRead({ search }: PassedRequest, { kind }: Client): boolean {
   return kind === 'read' && !new URLSearchParams(search).has('consistent')
 }
 
-const REDIRECTS_TOKEN: Problem = {
-  status: 500,
-  code: 'INTERNAL',
-  detail:
-    'a deploy token has deployed this state machine, so it may redirect a request with a token only to its own paths',
-  retryable: false,
-}
+const REDIRECTS_TOKEN: Problem = ownProblem(
+  500,
+  'INTERNAL',
+  'a deploy token has deployed this state machine, so it may redirect a request with a token only to its own paths',
+)
 const REPLACED = bugProblem(
   'this request did not end in time after its version of the state machine was replaced',
 )

@@ -1,6 +1,6 @@
 /** What the leader does for a state machine with a database: it stores snapshots while commands run (rule G4). */
 import { setTimeout as pause } from 'node:timers/promises'
-import type { FilePart } from '../../shared/database-protocol.ts'
+import type { FilePart } from '../../shared/protocol.ts'
 import type { MachineProcess } from '../processes/machine-process.ts'
 import { Claim, type Current, Overtaken } from '../records.ts'
 import { snapshotRecord, storeFile } from './stored-parts.ts'

@@ -17,7 +17,7 @@ import type { NodeMachines } from '../../../types/machines.ts'
 import type { DeployedMachine } from '../machine.ts'
 import type { Machines } from '../machines.ts'
 import type { Reports } from '../reports/reports.ts'
-import { promoteSpare } from './spare.ts'
+import { promoteSpare } from './memory-upkeep.ts'
 
 export const SNAPSHOT_PATH = '/v1/cluster/machine-snapshot'
 

@@ -1,12 +1,13 @@
 /** What the leader does for a state machine in memory: marks, snapshots, and limits. */
+
 import { version as nodeVersion } from 'node:process'
+import { sizeText } from '../../../lib/pure/format.ts'
 import type { Problem } from '../../../platform/http/reply.ts'
+import type { Agent } from '../../../server/feature.ts'
 import { STATE_MIB } from '../../../types/machines.ts'
 import { fullProblem } from '../../shared/client-problems.ts'
-import { mibText } from '../../shared/mib-text.ts'
 import type { MachineProcess } from '../processes/machine-process.ts'
-import { Claim, type Current, Overtaken } from '../records.ts'
-import { lacksSpare } from './spare.ts'
+import { Claim, type Current, type MachineRecords, Overtaken } from '../records.ts'
 import type { UpkeepOptions, UpkeepStrategy } from './strategy.ts'
 
 const MIB = 2 ** 20
@@ -58,7 +59,7 @@ export class MemoryUpkeep implements UpkeepStrategy {
   refusal({ deployment, head, snapshot }: Current): Problem | 'backlog' | null {
     const { stateBytesMax } = deployment
     if (head.mark.stateBytes > stateBytesMax)
-      return fullProblem(`the state exceeds its limit of ${mibText(stateBytesMax)}`)
+      return fullProblem(`the state exceeds its limit of ${sizeText(stateBytesMax)}`)
     const weightMax = 2 * Math.max(stateBytesMax, snapshot.bytes, SNAPSHOT_AFTER.WEIGHT)
     if (head.weight - snapshot.weight <= weightMax && head.ms - snapshot.ms <= REPLAY_MS_MAX)
       return null
@@ -128,7 +129,7 @@ export class MemoryUpkeep implements UpkeepStrategy {
     if (taken === null || before === null || head?.mark.sequence !== taken.sequence)
       throw new Overtaken()
     if (taken.stateBytes > STATE_MIB.max * MIB)
-      throw new Error(`the state has ${mibText(taken.stateBytes)}, and cannot be stored`)
+      throw new Error(`the state has ${sizeText(taken.stateBytes)}, and cannot be stored`)
 
     const id = await claim.upload(taken.parts, part => process.call('part', part))
     const totals = { weight: head.mark.weight, ms: head.mark.ms }
@@ -146,4 +147,23 @@ export class MemoryUpkeep implements UpkeepStrategy {
     await (await Claim.take(node, records)).sweep(current())
     return taken.bytes
   }
+}
+
+/**
+ * The spare snapshot (rule F8). The leader stores one when a state machine falls idle, and before it stops. It becomes the snapshot only
+ * if no node can repeat the batches: a `snapshot` may forget a part of the state, which a replay brings back.
+ * Whether the last commands are only in batches.
+ */
+function lacksSpare({ head, snapshot }: Current): boolean {
+  return head.commands > (snapshot.spare ?? snapshot).commands
+}
+
+/** Works on the leader only. @throws WriteFailed | Overtaken */
+export async function promoteSpare(
+  node: Agent['node'],
+  { records, current }: { readonly records: MachineRecords; current(): Current | null },
+): Promise<void> {
+  const claim = await Claim.take(node, records)
+  const spare = current()?.snapshot.spare
+  if (spare !== undefined) await claim.commit([records.snapshot.set('', spare)])
 }

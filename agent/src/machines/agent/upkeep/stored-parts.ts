@@ -6,8 +6,7 @@ import {
   filePartFolder,
   PART_BYTES,
 } from '../../shared/database-formats.ts'
-import type { FilePart } from '../../shared/database-protocol.ts'
-import type { NewBatch } from '../../shared/protocol.ts'
+import type { FilePart, NewBatch } from '../../shared/protocol.ts'
 import {
   type Claim,
   type Current,

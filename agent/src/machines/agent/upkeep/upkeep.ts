@@ -1,6 +1,7 @@
 /** Runs what the leader does for a deployed state machine besides commands, such as snapshots, and tries again after a failure. */
 
 import { oneAtATime } from '../../../lib/os/one-at-a-time.ts'
+import { pauseAfter } from '../../../lib/pure/backoff.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../platform/http/reply.ts'
 import { WriteFailed } from '../../../platform/records.ts'
@@ -12,7 +13,7 @@ import { DatabaseUpkeep } from './database-upkeep.ts'
 import { MemoryUpkeep } from './memory-upkeep.ts'
 import type { UpkeepOptions, UpkeepStrategy } from './strategy.ts'
 
-const RETRY = { MS_MIN: 5_000, MS_MAX: 300_000 }
+const RETRY = { firstMs: 5_000, maxMs: 300_000 }
 
 export class Upkeep {
   /** Why the last snapshot has failed; null if it has not. */
@@ -23,7 +24,7 @@ export class Upkeep {
   readonly #options: UpkeepOptions
   #isBusy = false
   #strategy: UpkeepStrategy
-  #retryMs = RETRY.MS_MIN
+  #failures = 0
   /** The monotonic time of the next attempt. */
   #notBefore = 0
 
@@ -35,7 +36,7 @@ export class Upkeep {
   /** Starts afresh for a new version. */
   reset(): void {
     this.failure = null
-    this.#retryMs = RETRY.MS_MIN
+    this.#failures = 0
     this.#notBefore = 0
     this.#strategy = this.#options.current()?.head.database
       ? new DatabaseUpkeep(this.#options, () => this.#waiting > 0)
@@ -94,7 +95,7 @@ export class Upkeep {
     if (current === null || process === null) return
     await this.#strategy.run(current, process)
     this.failure = null
-    this.#retryMs = RETRY.MS_MIN
+    this.#failures = 0
   }
 
   /**
@@ -105,9 +106,8 @@ export class Upkeep {
     const isPassing =
       [WriteFailed, Overtaken, NotServing].some(kind => error instanceof kind) ||
       (error instanceof ProcessGone && error.part !== 'snapshot')
-    this.#notBefore = this.#options.clock.now() + (isPassing ? RETRY.MS_MIN : this.#retryMs)
-    if (isPassing) return
-    this.failure = messageOf(error)
-    this.#retryMs = Math.min(RETRY.MS_MAX, 2 * this.#retryMs)
+    if (!isPassing) this.failure = messageOf(error)
+    const pauseMs = isPassing ? RETRY.firstMs : pauseAfter(++this.#failures, RETRY)
+    this.#notBefore = this.#options.clock.now() + pauseMs
   }
 }

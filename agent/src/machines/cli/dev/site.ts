@@ -28,11 +28,12 @@ import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import {
   HEAD_BYTES_MAX,
   hangUp,
+  type Outcome,
+  outcomeOf,
   refusalOfNginx,
   refuseTunnel,
   sendErrorPage,
 } from './nginx-responses.ts'
-import { type Outcome, outcomeOf } from './outcome.ts'
 
 export interface SiteOptions {
   readonly port: number

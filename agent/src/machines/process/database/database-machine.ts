@@ -7,39 +7,43 @@
  * local-copy.ts owns the file and its connection. In the agent, database-transition.ts deploys, database-upkeep.ts stores
  * snapshots, and directories.ts deletes files.
  */
+
 import { hash } from 'node:crypto'
 import type Database from 'better-sqlite3'
 import { messageOf } from '../../../lib/pure/error-message.ts'
+import { quote } from '../../../sdk/machine/bad-value.ts'
+import type { Env } from '../../../sdk/machine/contract/caller.ts'
 import { Rejection } from '../../../sdk/machine/contract/rejection.ts'
-import type { DatabaseMachine } from '../../../sdk/machine/database/machine.ts'
+import type { AnyDatabaseDefinition } from '../../../sdk/machine/database/checks.ts'
+import { DatabaseMachine } from '../../../sdk/machine/database/machine.ts'
+import type { Migrated, MigrateOptions } from '../../../sdk/machine/database/migrations.ts'
 import { type Effect, effects, setEffectListener } from '../../../sdk/machine/effects.ts'
 import { NotServing } from '../../../store/api/node-api.ts'
 import { MIGRATIONS_MS, SELECT_LIMITS, type SqlRows } from '../../../types/machine-data.ts'
+import type { StoredAsset } from '../../../types/machine-parts.ts'
 import { REPAIR_LIMITS } from '../../../types/machine-repair.ts'
+import type { Bundle } from '../../../types/machines.ts'
 import { hashOfPart, packPart } from '../../shared/database-formats.ts'
+import { effectWarning } from '../../shared/effect-problems.ts'
+import type { TimerAttempt } from '../../shared/handler-note.ts'
 import type {
   DatabaseCalls,
   FilePart,
   FileSummary,
-  Migrated,
-  MigrateOptions,
+  Loaded,
+  NewBatch,
   Place,
   Repaired,
-} from '../../shared/database-protocol.ts'
-import { effectWarning } from '../../shared/effect-problems.ts'
-import type { TimerAttempt } from '../../shared/handler-note.ts'
-import type { Loaded, NewBatch, Snapshot } from '../../shared/protocol.ts'
+  Snapshot,
+} from '../../shared/protocol.ts'
 import type { AgentLink } from '../agent-link.ts'
-import type { LoadedMachine } from '../loaded-machine.ts'
 import type { Command } from '../machine-state.ts'
 import { muted, output } from '../output.ts'
 import { realTime } from '../real-clocks.ts'
 import type { Proposed } from '../runner.ts'
 import { Server } from '../server.ts'
 import { runInTime, TOO_LONG } from '../time-limit.ts'
-import { NO_REQUEST } from '../timers/timer-channel.ts'
-import { TimerLoop } from '../timers/timer-loop.ts'
-import type { BundledMachine } from './bundled-machine.ts'
+import { NO_REQUEST, TimerLoop } from '../timers/timer-loop.ts'
 import { changedRowsIn, DatabaseState } from './database-state.ts'
 import { stateBytesOf, usedBytesOf } from './header.ts'
 import { canInterrupt, interruptOf } from './interrupt.ts'
@@ -54,7 +58,7 @@ import { sqlClock } from './sql-clock.ts'
 const SCRUB = { MS: 1_000, PARTS: 4 }
 const REPAIR_TOO_LONG = `the SQL has reached the time limit of ${REPAIR_LIMITS.ms / 1000} s; split it into several runs`
 
-export class LoadedDatabaseMachine implements LoadedMachine, DatabaseCalls<NewBatch> {
+export class LoadedDatabaseMachine implements DatabaseCalls {
   readonly description: Loaded
   readonly #agent: AgentLink
   readonly #machine: DatabaseMachine
@@ -242,4 +246,31 @@ export class LoadedDatabaseMachine implements LoadedMachine, DatabaseCalls<NewBa
       throw new Error(output.textOf(error))
     }
   }
+}
+
+const NAMES_SHOWN_MAX = 5
+
+interface BundledMachine {
+  readonly machine: DatabaseMachine
+  /** For the operator who deploys it. */
+  readonly warning: string | null
+}
+
+/** @throws TypeError for a mistake in the definition */
+export function bundledMachine(
+  definition: AnyDatabaseDefinition,
+  env: Env,
+  { migrationFiles, assets, storedAssets, timerNames = [] }: Bundle,
+): BundledMachine {
+  const contents =
+    storedAssets?.map(asset => [asset.name, asset] as const) ??
+    assets?.map(({ name, encoding, content }) => [name, Buffer.from(content, encoding)] as const)
+  const byName = contents && new Map<string, Uint8Array | StoredAsset>(contents)
+  const machine = new DatabaseMachine(definition, env, migrationFiles, byName)
+  const unknown = timerNames
+    .filter(({ name }) => machine.kindOf(name) === null)
+    .slice(0, NAMES_SHOWN_MAX)
+    .map(({ name, file }) => `${quote(name)} in ${file}`)
+  const warning = `after names no command or action of this state machine, and will throw: ${unknown.join(', ')}`
+  return { machine, warning: unknown.length > 0 ? warning : null }
 }

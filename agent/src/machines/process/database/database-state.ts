@@ -3,23 +3,28 @@
 import type Database from 'better-sqlite3'
 import { codeOf } from '../../../lib/os/files.ts'
 import { assert } from '../../../lib/pure/assert.ts'
+import { sizeText } from '../../../lib/pure/format.ts'
 import { isTimeRunning } from '../../../sdk/engine/idempotency.ts'
 import type { Result } from '../../../sdk/engine/state-machine.ts'
+import { Rejection } from '../../../sdk/machine/contract/rejection.ts'
 import type { DatabaseMachine } from '../../../sdk/machine/database/machine.ts'
+import type { ResultSpace } from '../../../sdk/machine/database/result-space.ts'
 import { type ChangedRows, REPAIR_LIMITS } from '../../../types/machine-repair.ts'
+import { fullProblem } from '../../shared/client-problems.ts'
 import { PAGE_BYTES } from '../../shared/database-formats.ts'
-import { isUpgraded, type View } from '../../shared/protocol.ts'
+import { type DatabaseView, isUpgraded, type View } from '../../shared/protocol.ts'
 import { keepingBuiltIns, repairBuiltIns } from '../built-ins.ts'
 import { limitThread } from '../limit-thread/limit-thread.ts'
 import type { Command, KeyedCommand, MachineData, Present, Query, Ran } from '../machine-state.ts'
 import { output } from '../output.ts'
 import { realNow, realTime } from '../real-clocks.ts'
 import { CUT_SHORT, requireTimeLeft, runSlice, type Thrown, TOO_LONG } from '../time-limit.ts'
+import type { WritingConnection } from './connections.ts'
+import { stateBytesOf } from './header.ts'
 import { interruptOf } from './interrupt.ts'
 import type { LocalCopy } from './local-copy.ts'
 import { MachineClock } from './machine-clock.ts'
 import { FileDamaged } from './page-file.ts'
-import { DISK_FULL, growthCheck, TOO_LARGE, TRANSACTION_BYTES_MAX } from './size-limits.ts'
 import { sqlClock } from './sql-clock.ts'
 import type { WalBatch } from './wal-batch.ts'
 
@@ -28,6 +33,37 @@ const DAMAGE = /^SQLITE_(?:CORRUPT|NOTADB|IOERR_(?:READ|SHORT_READ|CORRUPTFS))$/
 const NOTHING_RAN: Ran = { outcomes: [], batch: null }
 
 type Moment = Parameters<DatabaseMachine['command']>[1]
+
+/** The limit for the pages that one command writes, and those of one batch. A migration may write more. */
+const TRANSACTION_BYTES_MAX = 64 * 1024 * 1024
+
+const TOO_LARGE: Rejection = new Rejection('TRANSACTION_TOO_LARGE', {
+  status: 413,
+  message: `the command changes more than ${sizeText(TRANSACTION_BYTES_MAX)} of the database; nothing was changed. Split it into several commands`,
+})
+const DISK_FULL: Rejection = full("the leader's disk is full")
+
+function full(why: string): Rejection {
+  const { code, status, detail } = fullProblem(why)
+  return new Rejection(code, { status, message: detail })
+}
+
+/** Call it before a command. The function that it returns throws if the command has made the database grow beyond the limit. */
+function growthCheck(
+  writer: WritingConnection,
+  { bytes, bytesMax }: DatabaseView,
+  results: ResultSpace,
+): (hasOnlyDeleted: boolean) => void {
+  if (bytes + TRANSACTION_BYTES_MAX <= bytesMax) return () => {}
+  const allowed = Math.max(bytesMax, writer.usedBytes())
+  return hasOnlyDeleted => {
+    // A full-text index grows with each DELETE, and shrinks only at a later merge.
+    if (hasOnlyDeleted) return
+    const used = writer.usedBytes()
+    if (used > allowed && stateBytesOf(used, results.pages) > bytesMax)
+      throw full(`the database would exceed its limit of ${sizeText(bytesMax)}`)
+  }
+}
 
 export class DatabaseState implements MachineData {
   readonly isStuck = false

@@ -1,10 +1,11 @@
 /** This node's copy of a state machine's database: the file, how far it has got, and the connection to it. It is a cache of the records. */
+
 import { setTimeout as pause } from 'node:timers/promises'
 import type Database from 'better-sqlite3'
 import { assert } from '../../../lib/pure/assert.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { PAGE_BYTES } from '../../shared/database-formats.ts'
-import { FILE_ERROR, type Place } from '../../shared/database-protocol.ts'
+import { FILE_ERROR, type Place } from '../../shared/protocol.ts'
 import { output } from '../output.ts'
 import { ReadingConnection, WritingConnection } from './connections.ts'
 import { FileDamaged, PageFile } from './page-file.ts'
@@ -195,14 +196,11 @@ export class LocalCopy {
 
   #note(): void {
     const { place, file, recovery } = this.#open
-    const position = {
-      sequence: recovery.sequence,
-      epoch: place.epoch,
-      table: file.checksums.table,
-    }
+    const { sequence } = recovery
+    const position = { sequence, epoch: place.epoch, table: file.checksums.table }
     // If this fails, the next process replays more.
     parsedOrNull(() => writePosition(place.directory, position))
-    this.#notedSequence = recovery.sequence
+    this.#notedSequence = sequence
     recovery.appliedBytes = 0
   }
 }

@@ -19,8 +19,7 @@ import {
   hashOfPart,
   PART_BYTES,
 } from '../../shared/database-formats.ts'
-import type { DatabaseView } from '../../shared/database-protocol.ts'
-import type { StateSource, StoredBatch, View } from '../../shared/protocol.ts'
+import type { DatabaseView, StateSource, StoredBatch, View } from '../../shared/protocol.ts'
 import { Checksums } from './checksums.ts'
 import { FileDamaged, type PageFile } from './page-file.ts'
 import { deletePosition, readPosition } from './position.ts'

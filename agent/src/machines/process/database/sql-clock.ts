@@ -9,8 +9,7 @@
  */
 import type Database from 'better-sqlite3'
 import { CLOCK_TOLERANCE_MS, type ClusterClock } from '../../../lib/pure/cluster-time.ts'
-import { tokenize } from '../../../lib/pure/sql-tokenizer.ts'
-import { keywordOf } from '../../../sdk/machine/database/sql-calls.ts'
+import { keywordOf, tokenize } from '../../../lib/pure/sql-tokenizer.ts'
 import { quoteName } from '../../../sdk/machine/database/sql-rules.ts'
 import {
   type SchemaEntry,

@@ -1,11 +1,10 @@
 /** Rewrites SQL so that its date functions get the present time from `TIME_FUNCTION`, and not from the host's clock. */
 import type Database from 'better-sqlite3'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
-import { isSign, type Token, tokenize } from '../../../lib/pure/sql-tokenizer.ts'
+import { isSign, keywordOf, type Token, tokenize } from '../../../lib/pure/sql-tokenizer.ts'
 import {
   arityOf,
   callsIn,
-  keywordOf,
   type SqlArgument,
   type SqlCall,
 } from '../../../sdk/machine/database/sql-calls.ts'

@@ -5,8 +5,10 @@
  *
  * Stored batches are run again by later releases, so how values follow from a seed never changes.
  */
+
 import crypto, { type Cipher, createCipheriv, createHash } from 'node:crypto'
 import { syncBuiltinESMExports } from 'node:module'
+import { uuidText } from '../../../sdk/machine/database/timer-ids.ts'
 import { realTime } from '../real-clocks.ts'
 import type { Moment } from './formats.ts'
 
@@ -190,10 +192,4 @@ function uuidV7({ timeMs, seed }: Moment): string {
   seededV7.fill(bytes)
   bytes.writeUIntBE(timeMs, 0, 6)
   return uuidText(bytes, 7)
-}
-
-function uuidText(bytes: Buffer, version: number): string {
-  bytes.writeUInt8((bytes.readUInt8(6) & 0x0f) | (version << 4), 6)
-  bytes.writeUInt8((bytes.readUInt8(8) & 0x3f) | 0x80, 8)
-  return bytes.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-')
 }

@@ -6,14 +6,14 @@
  * If no node can give one, healing.ts asks for a *forced replay*, which goes on past all differences (rule F7).
  */
 
+import { namesText } from '../../../lib/pure/format.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { COMPARISON, type View } from '../../shared/protocol.ts'
 import type { AgentLink } from '../agent-link.ts'
 import type { Instantiate } from '../instance.ts'
 import { mutedUntil, output } from '../output.ts'
-import { type CommandBatch, decodeBatch } from './formats.ts'
+import { type CommandBatch, decodeBatch, fetchSnapshot } from './formats.ts'
 import { PartFailed, type Remains, Replica, type State } from './replica.ts'
-import { fetchSnapshot } from './snapshot-parts.ts'
 
 /**
  * If batches have taken longer than this on the leader, their replay is announced as long work. Otherwise the agent of a slow
@@ -161,10 +161,8 @@ export class Follower {
   }
 
   #endForced({ differences }: ForcedReplay): void {
-    const further = differences.length - NAMED_DIFFERENCES_MAX
-    const named = differences.slice(0, NAMED_DIFFERENCES_MAX).join(', ')
     if (differences.length === 0) this.#forced = null
-    else this.#agent.findings.halt = further > 0 ? `${named}, and ${further} more` : named
+    else this.#agent.findings.halt = namesText(differences, 0, NAMED_DIFFERENCES_MAX)
   }
 
   async #restored(): Promise<Replica | null> {

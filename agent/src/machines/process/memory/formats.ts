@@ -1,8 +1,13 @@
 /** The batches and snapshots of a deployed state machine. Both formats are stored data. */
 
+import { hash } from 'node:crypto'
+import { promisify } from 'node:util'
+import { deflateRaw } from 'node:zlib'
+import { unpack } from '../../../lib/os/unpack.ts'
 import { ByteReader, ByteWriter } from '../../../lib/pure/bytes.ts'
 import { MemoryIdempotencyStore, type Retention } from '../../../sdk/engine/idempotency.ts'
 import type { CommandKey, FailedCommand } from '../../../sdk/machine/contract/command-keys.ts'
+import type { Snapshot, StateSource, Taken } from '../../shared/protocol.ts'
 import type { Command } from '../machine-state.ts'
 
 /** Formats 1 and 2 are only read. */
@@ -130,4 +135,36 @@ export function decodeSnapshot(encoded: Uint8Array): { progress: Progress; state
 /** `slice` of a `Buffer` does not copy. */
 function plain(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
+}
+
+/** A snapshot on its way out of this process. */
+export class KeptSnapshot {
+  readonly encoded: Uint8Array
+  readonly taken: Taken
+
+  constructor(encoded: Uint8Array, taken: Taken) {
+    this.encoded = encoded
+    this.taken = taken
+  }
+
+  part(part: number): Promise<Uint8Array> {
+    const bytes = this.encoded.subarray(part * PART_BYTES, (part + 1) * PART_BYTES)
+    return promisify(deflateRaw)(bytes, { level: 1 })
+  }
+}
+
+/** Returns null if the snapshot was replaced meanwhile. */
+export async function fetchSnapshot(
+  source: StateSource,
+): Promise<{ readonly snapshot: Snapshot; readonly encoded: Uint8Array } | null> {
+  const snapshot = await source.readSnapshot()
+  if (snapshot === null) return null
+  const encoded = new Uint8Array(snapshot.bytes)
+  for (let part = 0; part < snapshot.parts; part++) {
+    const packed = await source.readPart(snapshot.id, part)
+    if (packed === null) return null
+    encoded.set(unpack('deflate', packed, PART_BYTES), part * PART_BYTES)
+  }
+  if (hash('sha256', encoded) !== snapshot.hash) throw new Error('the stored snapshot is damaged')
+  return { snapshot, encoded }
 }

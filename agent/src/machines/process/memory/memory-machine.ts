@@ -1,4 +1,5 @@
 /** A state machine in memory, in its process: trials of its code, marks and snapshots. */
+
 import { writeFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { assert } from '../../../lib/pure/assert.ts'
@@ -17,18 +18,16 @@ import {
 } from '../../shared/protocol.ts'
 import type { AgentLink } from '../agent-link.ts'
 import type { Instantiate } from '../instance.ts'
-import type { LoadedMachine } from '../loaded-machine.ts'
 import { output } from '../output.ts'
 import { realNow } from '../real-clocks.ts'
 import { Server } from '../server.ts'
 import { EffectWatch } from './effect-watch.ts'
 import { Follower } from './follower.ts'
-import { encodeBatch } from './formats.ts'
+import { encodeBatch, type KeptSnapshot } from './formats.ts'
 import { watchHeap } from './heap-watch.ts'
 import { LossCheck } from './loss-check.ts'
 import { MemoryState } from './memory-state.ts'
 import type { Replica, State } from './replica.ts'
-import type { KeptSnapshot } from './snapshot-parts.ts'
 import { Trial } from './trial.ts'
 
 /**
@@ -39,7 +38,7 @@ const RECHECK = { MS_MIN: 5_000, MS_MAX: 30_000, SHARE: 50 }
 /** A state whose hash takes less time than this is compared even if no request has come: a timer may have changed it. */
 const CHEAP_MS = 20
 
-export class LoadedMemoryMachine implements LoadedMachine, MemoryCalls {
+export class LoadedMemoryMachine implements MemoryCalls {
   readonly description: Loaded
   readonly #agent: AgentLink
   readonly #instantiate: Instantiate

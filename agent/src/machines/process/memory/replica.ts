@@ -21,6 +21,7 @@ import {
   type CommandBatch,
   decodeSnapshot,
   encodeSnapshot,
+  KeptSnapshot,
   type Moment,
   noProgress,
   PART_BYTES,
@@ -28,7 +29,6 @@ import {
 } from './formats.ts'
 import { prototypeAssignments } from './prototype-watch.ts'
 import { watchLosses } from './snapshot-loss.ts'
-import { KeptSnapshot } from './snapshot-parts.ts'
 
 const NO_SEED = new Uint8Array(0)
 const RECENT_COMMANDS = 6
@@ -101,17 +101,8 @@ export class Replica implements Present {
   /** This is null if the replica has no checkpoint. */
   get remains(): Remains | null {
     const { checkpoint, sequence, index, stateHash, origin, recent } = this
-    return (
-      checkpoint && {
-        checkpoint,
-        sequence,
-        index,
-        stateHash,
-        origin,
-        recent,
-        progress: this.#progress,
-      }
-    )
+    const progress = this.#progress
+    return checkpoint && { checkpoint, sequence, index, stateHash, origin, recent, progress }
   }
 
   /** @throws PartFailed */

@@ -1,19 +1,24 @@
 /** Tries new code on a copy of the state, before anything of it is stored. The errors here are for the operator. */
-import { randomBytes } from 'node:crypto'
+import { hash, randomBytes } from 'node:crypto'
 import type { Result } from '../../../sdk/engine/state-machine.ts'
 import { insidesOf } from '../../../sdk/machine/contract/plain-routes.ts'
 import { effects } from '../../../sdk/machine/effects.ts'
-import type { TrialOptions } from '../../shared/protocol.ts'
+import { comparedWithFieldsOf } from '../../../sdk/machine/state.ts'
+import type { Snapshot, TrialOptions } from '../../shared/protocol.ts'
 import type { AgentLink } from '../agent-link.ts'
 import type { Instantiate } from '../instance.ts'
 import { mutedUntil, output } from '../output.ts'
 import { realTime } from '../real-clocks.ts'
 import { runSlice } from '../time-limit.ts'
-import type { Moment } from './formats.ts'
+import {
+  decodeBatch,
+  decodeSnapshot,
+  fetchSnapshot,
+  type KeptSnapshot,
+  type Moment,
+} from './formats.ts'
 import { LossCheck } from './loss-check.ts'
 import { hashOfResults, Replica, repeating } from './replica.ts'
-import { fetchSnapshot, type KeptSnapshot } from './snapshot-parts.ts'
-import { TrialReplay } from './trial-replay.ts'
 import { effectWarnings, shapeWarnings } from './warnings.ts'
 
 /** `snapshot` and `restore` are tested after the first sample, after the first two, and so on, up to this number. */
@@ -30,6 +35,79 @@ interface Sample {
   /** Errors name the sample by this text. */
   readonly name: string
   readonly bytes: Uint8Array
+}
+
+/** `machine deploy --replay`: new code runs the stored batches, and is compared with their results and with the last mark. */
+class TrialReplay {
+  readonly #replica: Replica
+  readonly #options: TrialOptions
+  /** The snapshot from which the replica comes. */
+  readonly #encoded: Uint8Array
+  /** The new code writes snapshots as the old code did, so its state can be compared with a mark. */
+  readonly #isComparable: boolean
+  /** The first difference that `--force` has let pass. */
+  #forced: string | null = null
+  /** The commands since the state was last known to be right. */
+  #unverified = 0
+
+  /** @param replica has just restored `stored` */
+  constructor(
+    replica: Replica,
+    stored: { readonly snapshot: Snapshot; readonly encoded: Uint8Array },
+    options: TrialOptions,
+  ) {
+    this.#replica = replica
+    this.#options = options
+    this.#encoded = stored.encoded
+    this.#isComparable = this.#isShortForm || this.#hasState(stored.snapshot.stateHash)
+  }
+
+  get warnings(): string[] {
+    if (this.#forced !== null) return [`${this.#forced}; --force has gone on with that`]
+    if (this.#unverified === 0) return []
+    const commands = this.#unverified === 1 ? 'command' : `${this.#unverified} commands`
+    return [
+      `for the last ${commands}, only the results could be compared. What the new code stores for them may differ from before`,
+    ]
+  }
+
+  /** @throws if it differs, unless that is forced */
+  run(bytes: Uint8Array): void {
+    const replica = this.#replica
+    const batch = decodeBatch(bytes)
+    replica.sequence++
+    if (batch.commands.length > 0) {
+      this.#unverified += batch.commands.length
+      const fault = replica.replay(batch)
+      if (fault !== null) this.#differs(`in ${replica.nameOf(batch)}, ${fault}`)
+    } else if (replica.sequence === this.#options.marked) {
+      if (this.#hasState(Buffer.from(batch.hash).toString('hex'))) this.#unverified = 0
+      else if (this.#isComparable)
+        this.#differs(
+          `up to command ${replica.commands}, the replay gives another state than before`,
+        )
+    }
+  }
+
+  get #isShortForm(): boolean {
+    return insidesOf(this.#replica.instance.machine) !== null
+  }
+
+  #hasState(expected: string): boolean {
+    const state = this.#replica.snapshot()
+    if (state.hash === expected) return true
+    if (!this.#isShortForm) return false
+    const earlier = decodeSnapshot(this.#encoded).state
+    return hash('sha256', comparedWithFieldsOf(earlier, state.bytes)) === expected
+  }
+
+  #differs(how: string): void {
+    this.#forced ??= how
+    if (this.#options.isLenient) return
+    throw new Error(
+      `${how}. With --replay, correct only what cannot be stored, and deploy other changes afterwards; --force goes on with what the new code makes of the commands`,
+    )
+  }
 }
 
 export class Trial {

@@ -1,6 +1,6 @@
 /** The leader remembers here what the next commands of a route on another voter need of its earlier ones. No I/O. */
 import type { CommandKeys } from '../../../sdk/machine/contract/command-keys.ts'
-import { isRouteGroup } from '../../shared/route-ids.ts'
+import { isRouteGroup } from '../../shared/open-routes.ts'
 
 /**
  * How many running routes are remembered, and how many that are over: a route may call a command even then. If a route was

@@ -20,7 +20,7 @@ import type {
   KeysState,
 } from '../../../sdk/machine/contract/command-keys.ts'
 import { Rejection } from '../../../sdk/machine/contract/rejection.ts'
-import { OTHER_VERSION } from '../../shared/client-problems.ts'
+import { OTHER_VERSION, ownProblem } from '../../shared/client-problems.ts'
 import { isUpgraded, type PassedRequest } from '../../shared/protocol.ts'
 import {
   KEY_REUSED,
@@ -53,12 +53,11 @@ const LIST = { COMMANDS_MAX: 128, CHARS_MAX: 256 * 1024 }
  * The limit of a command applies after its schema has run, and not to its JSON. So the leader might still accept this one, if the
  * request moves.
  */
-const TOO_LONG_TO_SEND: Problem = {
-  status: 413,
-  code: 'BODY_TOO_LARGE',
-  detail: `the command exceeds the limit of ${VISITOR_LIMITS.commandsBytes / 2 ** 20} MiB on its way to the leader`,
-  retryable: false,
-}
+const TOO_LONG_TO_SEND: Problem = ownProblem(
+  413,
+  'BODY_TOO_LARGE',
+  `the command exceeds the limit of ${VISITOR_LIMITS.commandsBytes / 2 ** 20} MiB on its way to the leader`,
+)
 
 /** The request whose route calls the commands. */
 export interface SendingRoute {

@@ -14,13 +14,13 @@
  * What must never happen: a client gets an older state than before, or a result that was made for another caller.
  */
 
-import { hash } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
 import { latin1 } from '../../../lib/os/buffers.ts'
 import type { Caller } from '../../../sdk/machine/contract/caller.ts'
 import type { CallerId } from '../../shared/caller-id.ts'
 import { cpuTimeCap } from '../../shared/cpu-time.ts'
 import type { NewResult, View } from '../../shared/protocol.ts'
+import { digestOf } from '../freshness.ts'
 import { realNow } from '../real-clocks.ts'
 import type { Runner } from '../runner.ts'
 import { nameOfCall } from '../running-handler.ts'
@@ -305,10 +305,6 @@ async function rest(lane: Lane, spentMs: number): Promise<void> {
   spend(lane, spentMs)
   const now = realNow()
   if (lane.restedAt > now) await pause(lane.restedAt - now)
-}
-
-function digestOf(content: string | Uint8Array): string {
-  return hash('sha256', content, 'base64')
 }
 
 function groupsOf(watchers: readonly Watcher[]): Group[] {

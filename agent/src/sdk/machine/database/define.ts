@@ -2,10 +2,11 @@
  * `defineMachine` for a state machine with a database. A stored bundle keeps its copy of this file for ever, so the bundle offers
  * only what the author wrote. The agent checks and runs that with its own code: see machine.ts.
  */
+
 import type { Caller, Env } from '../contract/caller.ts'
 import { DATABASE_DEFINITION } from '../contract/plain-routes.ts'
+import type { TestInput } from '../test-watch.ts'
 import type { AnyDatabaseDefinition } from './checks.ts'
-import type { TestInput } from './test-machine.ts'
 
 export function defineWithDatabase(definition: AnyDatabaseDefinition): object {
   return {

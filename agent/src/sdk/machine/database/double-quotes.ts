@@ -2,8 +2,8 @@
 import type Driver from 'better-sqlite3'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { quote } from '../bad-value.ts'
-import { withScratchDatabase } from './scratch-database.ts'
 import { quoteName } from './sql-rules.ts'
+import { withScratchDatabase } from './stored-schema.ts'
 
 export const QUOTES_REMEDY = 'Write strings in single quotes, because double quotes mean a column'
 

@@ -38,7 +38,6 @@ import { checkedMigrations, type MigrationStep } from './migration-step.ts'
 import { type Migrated, type MigrateOptions, migrate } from './migrations.ts'
 import { withVary } from './navigation.ts'
 import { OwnRoutes } from './own-routes.ts'
-import { QueryContext } from './query-context.ts'
 import { reject } from './reject.ts'
 import { repair } from './repair.ts'
 import { ResultSpace } from './result-space.ts'
@@ -83,6 +82,29 @@ export interface TimerCalls {
 type Call = { [Name in keyof TimerCalls]: [Name, TimerCalls[Name]] }[keyof TimerCalls]
 
 const nobody = (): Caller => NO_CALLER
+
+/** The third argument of a query. It asks for the caller only when the query reads it. */
+class QueryContext implements ReadContext {
+  /** One getter serves all contexts. With a new one for each, V8 would keep each context as a slow dictionary. */
+  static readonly #callerField: PropertyDescriptor = {
+    enumerable: true,
+    get(this: QueryContext): Caller {
+      return this.#readCaller()
+    },
+  }
+
+  /** This is an own field, so that `{ ...context }` has it. */
+  declare readonly caller: Caller
+  readonly env: Env
+  readonly reject: ReadContext['reject'] = reject
+  readonly #readCaller: () => Caller
+
+  constructor(env: Env, readCaller: () => Caller) {
+    this.env = env
+    this.#readCaller = readCaller
+    Object.defineProperty(this, 'caller', QueryContext.#callerField)
+  }
+}
 
 export class DatabaseMachine {
   readonly name: string

@@ -2,6 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { decodeText } from '../../../lib/os/files.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
+import { namesText } from '../../../lib/pure/format.ts'
 import type { MigrationFile } from '../../../types/machines.ts'
 import { legacyHashOf, textIdOf } from './fingerprint.ts'
 import { upPartOf } from './undo-parts.ts'
@@ -60,10 +61,9 @@ function textOf(folder: string, name: string): string {
 
 function skippedWarnings(skipped: readonly string[]): string[] {
   if (skipped.length === 0) return []
-  const further = skipped.length - SKIPPED_SHOWN_MAX
-  const shown = skipped.slice(0, SKIPPED_SHOWN_MAX).join(', ')
+
   return [
-    `only .sql files run as migrations, so this deployment skips ${shown}${further > 0 ? ` and ${further} more` : ''}. Rewrite each migration in SQL, and move other code out of the folder`,
+    `only .sql files run as migrations, so this deployment skips ${namesText(skipped, 0, SKIPPED_SHOWN_MAX)}. Rewrite each migration in SQL, and move other code out of the folder`,
   ]
 }
 

@@ -11,8 +11,14 @@
  */
 import type Driver from 'better-sqlite3'
 import { assert } from '../../../lib/pure/assert.ts'
-import { isSign, namesAfter, type Token, tokenize } from '../../../lib/pure/sql-tokenizer.ts'
-import { arityOf, callsIn, keywordOf } from './sql-calls.ts'
+import {
+  isSign,
+  keywordOf,
+  namesAfter,
+  type Token,
+  tokenize,
+} from '../../../lib/pure/sql-tokenizer.ts'
+import { arityOf, callsIn } from './sql-calls.ts'
 import { type SchemaEntry, schemaOf, schemaVersionOf } from './stored-schema.ts'
 
 /** The arity of a function that takes any number of arguments. */

@@ -12,7 +12,6 @@ import type { AnyDatabaseDefinition } from './checks.ts'
 import type { HonoContext } from './definition.ts'
 import { type Channel, InnerCalls } from './inner-calls.ts'
 import { DECIDING_HEADERS, isRead } from './navigation.ts'
-import { hasHandler, type Router } from './route-table.ts'
 
 /** One request, as its host knows it. */
 export interface RouteCall extends Channel {
@@ -121,4 +120,33 @@ function throwWithData(error: Error): never {
   if (error instanceof RoundedId)
     throw new Rejection('BAD_BODY', { status: 400, message: error.message })
   throw error?.cause instanceof Rejection ? Object.assign(error, { data: error.cause.data }) : error
+}
+
+/** One call of `get`, `all`, `use` or the like. */
+interface Route {
+  readonly method: string
+  readonly path: string
+  readonly handler: (...all: never[]) => unknown
+}
+
+interface Router {
+  /** Each match has the handler with its route, and the parameters. */
+  match(method: string, path: string): [matches: [[unknown, Route], unknown][], ...unknown[]]
+}
+
+/** Whether a GET of this path reaches more than middleware. */
+function hasHandler(router: Router, path: string): boolean {
+  const [matches] = router.match('GET', path)
+  return matches.some(([[, route]]) => !isMiddleware(route))
+}
+
+/** Middleware takes `next`. A handler may do that too, but it has a method and a path of its own. */
+function isMiddleware({ method, path, handler }: Route): boolean {
+  return unwrapped(handler).length > 1 && (method === 'ALL' || path.endsWith('*'))
+}
+
+/** `app.route` wraps the handlers of an app with `onError`. The key of the original is a symbol in early versions of Hono 4. */
+function unwrapped(handler: Route['handler']): Route['handler'] {
+  const key = Reflect.ownKeys(handler).find(each => /composed_?handler/i.test(String(each)))
+  return key === undefined ? handler : unwrapped(Reflect.get(handler, key))
 }

@@ -2,26 +2,25 @@
  * Follows the tables that migrations rebuild. With the old table, SQLite drops its triggers, its indexes and the counter of
  * AUTOINCREMENT. This keeps the counter, and finds the triggers and unique indexes that are gone although no statement has named them.
  */
+
 import {
   isWord,
+  keywordOf,
   nameAt,
   namesAfter,
+  objectName,
   type Token,
   tokenize,
 } from '../../../lib/pure/sql-tokenizer.ts'
 import { labelOf, type MigrationStep } from './migration-step.ts'
 import type { Session } from './session.ts'
+import { essenceOfSql } from './sql-essence.ts'
 import type { SqlStatement } from './sql-rules.ts'
-import { areKeptBy, columnsOf, type UniqueKey, uniqueKeysOf } from './unique-keys.ts'
+import { type Definition, keepLastId, lastIdOf } from './stored-schema.ts'
 
 const TABLES = "SELECT name, sql FROM main.sqlite_schema WHERE type IN ('table', 'view')"
 const TRIGGERS = `SELECT name, sql FROM main.sqlite_schema WHERE type = 'trigger' AND tbl_name = ? COLLATE NOCASE`
 const EVENTS = ['insert', 'update', 'delete']
-
-interface Named {
-  readonly name: string
-  readonly sql: string
-}
 
 /** A table or view as it was before a migration dropped or renamed it. */
 interface Former {
@@ -31,7 +30,7 @@ interface Former {
   readonly columns: readonly string[]
   readonly triggerNames: readonly string[]
   /** These two lists shrink as their entries are dropped by name, or are found on the successor. */
-  triggers: readonly Named[]
+  triggers: readonly Definition[]
   indexes: readonly UniqueKey[]
   /** The last id that AUTOINCREMENT has given out, until the successor has it. */
   lastId: bigint | undefined
@@ -58,8 +57,7 @@ export class Rebuilds {
       if (this.#formers.length > 0 && /sqlite_sequence/i.test(sql)) this.#keepCounters()
       return undefined
     }
-    const name =
-      nameAt(tokens, isWord(tokens[2], 'if') && isWord(tokens[3], 'exists') ? 4 : 2) ?? ''
+    const name = objectName(tokens) ?? ''
     if (isWord(tokens[1], 'trigger') || isWord(tokens[1], 'index')) return () => this.#forget(name)
     const newName = newNameOf(tokens)
     if (keyword === 'alter' && newName === null) return undefined
@@ -107,7 +105,7 @@ export class Rebuilds {
 
   #describe(step: MigrationStep, table: string): Former {
     const session = this.#session
-    const triggers = session.sql<Named>(TRIGGERS).all(table)
+    const triggers = session.sql<Definition>(TRIGGERS).all(table)
     return {
       step,
       names: [table.toLowerCase()],
@@ -116,7 +114,7 @@ export class Rebuilds {
       triggers,
       // The new table states its own constraints, and only a rebuild can remove one.
       indexes: uniqueKeysOf(session, table).filter(({ definition }) => definition !== null),
-      lastId: this.#lastIdOf(table),
+      lastId: lastIdOf(session.connection, table),
     }
   }
 
@@ -130,7 +128,7 @@ export class Rebuilds {
 
   #compare(former: Former, successor: string): void {
     const session = this.#session
-    const triggers = session.sql<Named>(TRIGGERS).all(successor)
+    const triggers = session.sql<Definition>(TRIGGERS).all(successor)
     const added = triggers.filter(({ name }) => !former.triggerNames.includes(name))
     former.triggers = former.triggers.filter(
       old =>
@@ -148,30 +146,21 @@ export class Rebuilds {
       const successor = lastId === undefined ? undefined : this.#tables().get(names[0] ?? '')
       if (lastId === undefined || successor === undefined) continue
       former.lastId = undefined
-      const { name, sql } = successor
-      if (!hasAutoincrement(sql) || (this.#lastIdOf(name) ?? 0n) >= lastId) continue
-      this.#session.sql('DELETE FROM main.sqlite_sequence WHERE name = ?').run(name)
-      this.#session.sql('INSERT INTO main.sqlite_sequence VALUES (?, ?)').run(name, lastId)
+      keepLastId(this.#session.connection, successor, lastId)
     }
   }
 
-  #lastIdOf(table: string): bigint | undefined {
-    if (!this.#tables().has('sqlite_sequence')) return undefined
-    return this.#session
-      .sql<bigint>('SELECT CAST(seq AS INTEGER) FROM main.sqlite_sequence WHERE name = ?')
-      .pluck()
-      .safeIntegers()
-      .get(table)
-  }
-
   /** By their names in lower case. */
-  #tables(): Map<string, Named> {
-    const rows = this.#session.sql<Named>(TABLES).all()
+  #tables(): Map<string, Definition> {
+    const rows = this.#session.sql<Definition>(TABLES).all()
     return new Map(rows.map(row => [row.name.toLowerCase(), row]))
   }
 }
 
-function successorOf({ names }: Former, tables: ReadonlyMap<string, Named>): Named | undefined {
+function successorOf(
+  { names }: Former,
+  tables: ReadonlyMap<string, Definition>,
+): Definition | undefined {
   return names.map(name => tables.get(name)).find(Boolean)
 }
 
@@ -183,18 +172,87 @@ function newNameOf(tokens: readonly Token[]): string | null {
     : null
 }
 
-function keywordsOf(tokens: readonly Token[]): string[] {
-  return tokens.flatMap(token => (token.kind === 'word' && !token.quoted ? token.word : []))
-}
-
-function hasAutoincrement(definition: string): boolean {
-  return keywordsOf(tokenize(definition) ?? []).includes('autoincrement')
-}
-
 /** A new trigger replaces an old one if it has the same event, and its statements name the same tables. */
 function purposeOf(trigger: string): string {
   const tokens = tokenize(trigger) ?? []
-  const event = keywordsOf(tokens).find(word => EVENTS.includes(word))
+  const event = tokens.map(keywordOf).find(word => EVENTS.includes(word))
   const body = tokens.slice(tokens.findIndex(token => isWord(token, 'begin')))
   return [event, ...new Set(namesAfter(body, ['into', 'update', 'from']).sort())].join()
+}
+
+const INDEXES = `SELECT i.name, i.partial, s.sql FROM pragma_index_list(?, 'main') AS i
+  LEFT JOIN main.sqlite_schema AS s ON s.type = 'index' AND s.name = i.name WHERE i."unique"`
+const TERMS = `SELECT lower(name) AS "column", lower(coll) AS collation FROM pragma_index_xinfo(?, 'main') WHERE key`
+const PRIMARY_KEY = `SELECT lower(name) AS "column", 'binary' AS collation FROM pragma_table_info(?, 'main') WHERE pk`
+
+interface Term {
+  /** It is null for an expression. */
+  readonly column: string | null
+  readonly collation: string
+}
+
+interface UniqueKey {
+  readonly name: string
+  readonly terms: readonly Term[]
+  readonly isPartial: boolean
+  /** The terms and the condition of CREATE UNIQUE INDEX, without quotes and layout. It is null for a constraint of the table. */
+  readonly definition: string | null
+}
+
+function uniqueKeysOf(session: Session, table: string): UniqueKey[] {
+  const indexes = session.sql<{ name: string; partial: number; sql: string | null }>(INDEXES)
+  const keys = indexes.all(table).map(({ name, partial, sql }) => ({
+    name,
+    terms: session.sql<Term>(TERMS).all(name),
+    isPartial: partial === 1,
+    definition:
+      sql &&
+      essenceOfSql(sql)
+        .replace(/^.*? \( /s, '')
+        .replace(/["`[\]]/g, '')
+        .toLowerCase(),
+  }))
+  // An INTEGER PRIMARY KEY has no index.
+  const terms = session.sql<Term>(PRIMARY_KEY).all(table)
+  return terms.length === 0
+    ? keys
+    : [...keys, { name: '', terms, isPartial: false, definition: null }]
+}
+
+/** In lower case. It leaves out views and virtual tables, which have no index. */
+function columnsOf(session: Session, table: string): string[] {
+  return session
+    .sql<string>(
+      `SELECT lower(c.name) FROM main.sqlite_schema AS t, pragma_table_xinfo(t.name, 'main') AS c
+       WHERE t.type = 'table' AND t.rootpage > 0 AND t.name = ?`,
+    )
+    .pluck()
+    .all(table)
+}
+
+/** @returns whether the table has an old index, has another in its place, or needs none */
+function areKeptBy(
+  session: Session,
+  table: string,
+  formerColumns: readonly string[],
+): (old: UniqueKey) => boolean {
+  const keys = uniqueKeysOf(session, table)
+  const columns = columnsOf(session, table)
+  const added = columns.filter(column => !formerColumns.includes(column))
+  const isAdded = ({ column }: Term): boolean => column !== null && added.includes(column)
+  // An index may go with its column, unless the column may have got another name.
+  const isRenameCovered = added.length === 0 || keys.some(({ terms }) => terms.some(isAdded))
+  return old =>
+    keys.some(key => replaces(key, old)) ||
+    (isRenameCovered &&
+      old.terms.some(({ column }) => column !== null && !columns.includes(column)))
+}
+
+function replaces(key: UniqueKey, old: UniqueKey): boolean {
+  if (key.name.toLowerCase() === old.name.toLowerCase() || key.definition === old.definition)
+    return true
+  const isAsStrict = ({ column, collation }: Term): boolean =>
+    column !== null &&
+    old.terms.some(term => term.column === column && [collation, 'binary'].includes(term.collation))
+  return !key.isPartial && key.terms.every(isAsStrict)
 }

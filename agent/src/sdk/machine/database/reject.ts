@@ -15,7 +15,8 @@ export class AuthorsRejection extends Rejection {}
 export function reject(code: string, details: RejectionDetails = {}): never {
   checkRejectionCode(code)
   const mistake = (text: string): Error => new TypeError(`reject(${quote(code)}): ${text}`)
-  const hasKnownFields = isPlainObject(details) && Object.keys(details).every(isField)
+  const hasKnownFields =
+    isPlainObject(details) && Object.keys(details).every(name => FIELDS.includes(name))
   if (!hasKnownFields)
     throw mistake('the second argument must be { status, message, data, retryAfter }')
   const { status = 422, message = '', retryAfter = 0 }: RejectionDetails = details
@@ -30,8 +31,4 @@ export function reject(code: string, details: RejectionDetails = {}): never {
   if (Buffer.byteLength(json) > REJECTION_BYTES_MAX)
     throw mistake(`message and data exceed the limit of ${REJECTION_BYTES_MAX / 1024} KiB`)
   throw new AuthorsRejection(code, JSON.parse(json))
-}
-
-function isField(name: string): boolean {
-  return FIELDS.includes(name)
 }

@@ -22,7 +22,7 @@ const BEGINS_OR_COMMITS =
 const ONLY_WRITES =
   'only INSERT, REPLACE, UPDATE and DELETE are allowed. The schema changes only by migrations, and foreign keys stay on; of a dump, take only the rows, by ".dump --data-only TABLE"'
 /**
- * Matches quoted text, a comment, a semicolon, the end, or in its group the sign of a parameter. `statementsOf` makes an object for each token, which
+ * Matches quoted text, a comment, a semicolon, the end, or in its group the sign of a parameter. `statementsOf` in sql-rules.ts makes an object for each token, which
  * would take several times as long as running the statements.
  */
 const LANDMARK =

@@ -1,5 +1,5 @@
 /** Finds the calls of functions in SQL. */
-import { isSign, type Token } from '../../../lib/pure/sql-tokenizer.ts'
+import { isSign, keywordOf, type Token } from '../../../lib/pure/sql-tokenizer.ts'
 
 /** A name after one of these is that of a table, and its parentheses list columns. */
 const BEFORE_TABLE = ['table', 'view', 'exists', 'into', 'references', 'with', 'recursive']
@@ -41,11 +41,6 @@ export function callsIn(tokens: readonly Token[]): SqlCall[] {
 export function arityOf({ args }: SqlCall): number {
   const first = args[0]?.tokens[0]
   return first === undefined || isSign(first, '*') ? 0 : args.length
-}
-
-/** Returns '' for anything but a word without quotes. */
-export function keywordOf(token: Token | undefined): string {
-  return token?.kind === 'word' && !token.quoted ? token.word : ''
 }
 
 function addToken({ args }: SqlCall, token: Token): void {

@@ -4,10 +4,12 @@ import {
   firstWord,
   isSign,
   isWord,
+  keywordOf,
   nameAt,
   startOf,
   type Token,
   tokenize,
+  wordOf,
 } from '../../../lib/pure/sql-tokenizer.ts'
 
 const IS_TRANSACTION =
@@ -146,7 +148,7 @@ function createsTrigger([first, second, third]: readonly Token[]): boolean {
 
 function checkStatement(tokens: readonly Token[]): void {
   const keyword = wordOf(tokens[0])
-  if (keyword === 'rollback' && tokens.some(isKeywordTo)) return
+  if (keyword === 'rollback' && tokens.some(token => keywordOf(token) === 'to')) return
   const reason = REASONS.get(keyword)
   if (reason !== undefined) throw notAllowed(keyword.toUpperCase(), reason)
   if (keyword === 'pragma') checkPragma(tokens)
@@ -170,14 +172,6 @@ function isTemporary(tokens: readonly Token[]): boolean {
   )
   const name = kind + (isWord(tokens[kind + 1], 'if') ? 4 : 1)
   return isWord(tokens[name], 'temp') && isSign(tokens[name + 1], '.')
-}
-
-function isKeywordTo(token: Token): boolean {
-  return token.kind === 'word' && token.word === 'to' && !token.quoted
-}
-
-function wordOf(token: Token | undefined): string {
-  return token?.kind === 'word' ? token.word : ''
 }
 
 export function quoteName(name: string): string {

@@ -1,12 +1,12 @@
 /** `test()` of a state machine with a database: the agent's code on a database in memory, with a clock that only `advance` moves. */
+
 import { existsSync, readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { inspect } from 'node:util'
 import type Driver from 'better-sqlite3'
 import { openSqlite } from '../../../lib/os/sqlite-driver.ts'
 import { argumentsJson } from '../../client/arguments.ts'
-import { type Query, withQuery } from '../../client/encoding.ts'
-import type { StreamOptions } from '../../client/events.ts'
+import { withQuery } from '../../client/encoding.ts'
 import type { Idempotency, Result } from '../../engine/state-machine.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
 import { CommandKeys, KEY_REUSED_DETAIL } from '../contract/command-keys.ts'
@@ -14,7 +14,7 @@ import { executionContext } from '../contract/execution-context.ts'
 import { RESULT_DROPPED, Rejection, rejectionOfCredentials } from '../contract/rejection.ts'
 import { type Failure, failureIn, STORED_FAILURE_DETAIL } from '../contract/stored-failure.ts'
 import { UrlToken } from '../contract/url-token.ts'
-import { TestWatchers } from '../test-watch.ts'
+import { type TestInput, TestWatchers } from '../test-watch.ts'
 import { listAssets } from './asset-files.ts'
 import type { AssetContents } from './assets.ts'
 import type { AnyDatabaseDefinition } from './checks.ts'
@@ -27,13 +27,6 @@ import { Scheduler } from './scheduler.ts'
 const ROUNDS_AT_ONE_TIME_MAX = 10_000
 
 type Command = Parameters<DatabaseMachine['command']>[0]
-
-export interface TestInput extends StreamOptions {
-  readonly json?: unknown
-  readonly query?: Query
-  readonly headers?: Readonly<Record<string, string>>
-  readonly idempotencyKey?: string
-}
 
 export class TestMachine {
   readonly watchers = new TestWatchers()

@@ -55,8 +55,12 @@ function digestOf(parts: readonly unknown[]): Buffer {
 
 /** The id has the version and variant bits of a random UUID, like all other ids of timers, because a receiver may check them. */
 function uuidOf(parts: readonly unknown[]): string {
-  const bytes = digestOf(parts)
-  bytes.writeUInt8((bytes.readUInt8(6) & 0x0f) | 0x40, 6)
+  return uuidText(digestOf(parts), 4)
+}
+
+/** Sets the version and the variant in these 16 bytes, and formats them (RFC 9562). Stored batches and timers depend on it. */
+export function uuidText(bytes: Buffer, version: number): string {
+  bytes.writeUInt8((bytes.readUInt8(6) & 0x0f) | (version << 4), 6)
   bytes.writeUInt8((bytes.readUInt8(8) & 0x3f) | 0x80, 8)
   return bytes.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-')
 }

@@ -1,5 +1,7 @@
 /** The timers of a state machine, as rows of its database. scheduler.ts runs them. */
 import type Driver from 'better-sqlite3'
+import { pauseAfter } from '../../../lib/pure/backoff.ts'
+import { countOf } from '../../../lib/pure/format.ts'
 import type { TimerSummary } from '../../../types/machines.ts'
 import { checkArguments } from '../../client/arguments.ts'
 import { quote } from '../bad-value.ts'
@@ -26,7 +28,7 @@ type Lane = keyof typeof LANES
 const TIMER_ARGUMENTS_BYTES_MAX = 64 * 1024
 /** The limit catches a Unix time that is passed as a delay by mistake. */
 const DELAY_DAYS_MAX = 3_660
-const BACKOFF = { MS_MIN: 1_000, MS_MAX: 600_000 }
+const BACKOFF = { firstMs: 1_000, maxMs: 600_000 }
 const NAMES_SHOWN_MAX = 10
 
 export interface Timer {
@@ -130,24 +132,21 @@ export class Timers {
       const lane: Lane = `${this.#kindOf(timer.name) ?? 'command'}-retry`
       if (timer.lane === 'command' && attempts === 1)
         update.run(timer.lane, attempts, timer.due, timer.id)
-      else update.run(lane, attempts, nowMs + backoffMs(attempts), timer.id)
+      else update.run(lane, attempts, nowMs + pauseAfter(attempts, BACKOFF), timer.id)
       return { ...timer, attempts }
     })
   }
 
   /** The error is not stored: it may quote a secret, which no export must have. */
   fail({ id, attempts }: Pick<Timer, 'id' | 'attempts'>, nowMs: number): void {
-    this.#session.sql(FAIL).run(nowMs + backoffMs(attempts), id)
+    this.#session.sql(FAIL).run(nowMs + pauseAfter(attempts, BACKOFF), id)
   }
 
   summary({ running, nowMs }: { running: Running; nowMs: number }): TimerSummary {
     const late = [nowMs - LATE_MS, JSON.stringify(running.map(({ id }) => id))]
+    const overdue = this.#session.sql<number>(LATE).pluck()
     return {
-      overdue:
-        this.#session
-          .sql<number>(LATE)
-          .pluck()
-          .get(...late) ?? 0,
+      overdue: overdue.get(...late) ?? 0,
       waiting: this.#session.sql<number>('SELECT count(*) FROM _raft_timers').pluck().get() ?? 0,
       failing: this.#session.sql<TimerSummary['failing'][number]>(FAILING).all(),
     }
@@ -195,7 +194,7 @@ export function importedTimersText(connection: Driver.Database): string | null {
   if (!hasTable) return null
   const { total, names } = timersIn(connection, Number.MAX_SAFE_INTEGER)
   if (total === 0) return null
-  return `the file has ${total === 1 ? '1 timer' : `${total} timers`} (${names}), which would also run here`
+  return `the file has ${countOf(total, 'timer')} (${names}), which would also run here`
 }
 
 function timersIn(connection: Driver.Database, dueBy: number): { total: number; names: string } {
@@ -203,8 +202,4 @@ function timersIn(connection: Driver.Database, dueBy: number): { total: number; 
   const names = rows.slice(0, NAMES_SHOWN_MAX).map(({ name, count }) => `${name}: ${count}`)
   if (rows.length > NAMES_SHOWN_MAX) names.push('…')
   return { total: rows.reduce((sum, { count }) => sum + count, 0), names: names.join(', ') }
-}
-
-function backoffMs(attempts: number): number {
-  return Math.min(BACKOFF.MS_MAX, BACKOFF.MS_MIN * 2 ** (attempts - 1))
 }

@@ -2,11 +2,13 @@
  * Hashes what the statements of a command have changed. The hash becomes a part of the command's result, and so of the state hash that
  * the nodes compare. Stored logs depend on it: another hash needs a new version of the command.
  */
+
 import { hash } from 'node:crypto'
 import type Database from 'better-sqlite3'
-import { changesSchema, droppedTable, type Token } from '../../../lib/pure/sql-tokenizer.ts'
+import { changesSchema, droppedTable, isWord, type Token } from '../../../lib/pure/sql-tokenizer.ts'
 import { quoteName, rowidName } from '../sqlite/database.ts'
 import type { SqliteValue } from './command.ts'
+import { withTriggers } from './temporary-triggers.ts'
 
 const FUNCTION = '_raft_change'
 /** A function of SQLite takes at most 1,000 arguments, and a table may have 2,000 columns. */
@@ -65,16 +67,11 @@ export class ChangeDigest {
           `AFTER ${event} ON main.${quoteName(table)} BEGIN SELECT ${callsFor(`${event} ${table}`, row, columns)}; END`,
       )
     })
-    try {
-      for (const [at, trigger] of triggers.entries())
-        this.#db.exec(`CREATE TEMP TRIGGER ${FUNCTION}_${at} ${trigger}`)
+    return withTriggers(this.#db, FUNCTION, triggers, () => {
       const result = execute()
       if (schemaBefore !== null) this.#addSchema(schemaBefore, tokens)
       return { result, digest: this.#sum }
-    } finally {
-      for (const at of triggers.keys())
-        this.#db.exec(`DROP TRIGGER IF EXISTS temp.${FUNCTION}_${at}`)
-    }
+    })
   }
 
   #add(values: readonly SqliteValue[]): void {
@@ -89,7 +86,7 @@ export class ChangeDigest {
       if (before.get(key) === sql) continue
       this.#add([key, sql])
       const [, table] = /^table (.*)/s.exec(key) ?? []
-      if (table === undefined || first?.kind !== 'word' || first.word !== 'create') continue
+      if (table === undefined || !isWord(first, 'create')) continue
       const calls = callsFor(`INSERT ${table}`, 'made', this.#columnsOf(table))
       const counts = `SELECT count(coalesce(${calls}, NULL)) FROM main.${quoteName(table)} AS made`
       this.#db.prepare(counts).get()

@@ -7,10 +7,9 @@ import {
   type SqlStatement,
   toBoundValues,
 } from './command.ts'
-import { PlanCost, ROWS_VISITED_MAX } from './plan-cost.ts'
+import { PlanCost, ROWS_VISITED_MAX, TableSizes } from './plan-cost.ts'
 import { answerTo } from './result-codes.ts'
 import { withRowOrder } from './row-order.ts'
-import { TableSizes } from './table-sizes.ts'
 import { controlOf } from './transaction-plan.ts'
 import { EXPANDED_TOKENS_MAX, expandViews } from './view-expansion.ts'
 
@@ -96,8 +95,11 @@ function decideOrThrow(
   const { statements, transaction } = command
   const sizes = new TableSizes(db)
   const tokens = statements.map(({ sql }) => tokenize(sql) ?? [])
-  const schema = new SchemaAhead(db, tokens, foreignKeys)
-  const context = { db, schema: schema.db, sizes, isOnly: statements.length === 1 }
+  // Each statement must find the schema that the earlier ones leave, so a copy without rows follows their changes. Foreign keys,
+  // too, can be switched off in a copy only.
+  const copy = !foreignKeys || tokens.slice(0, -1).some(changesSchema) ? copySchema(db) : null
+  if (!foreignKeys) copy?.pragma('foreign_keys = OFF')
+  const context = { db, schema: copy ?? db, sizes, isOnly: statements.length === 1 }
   const decided: Decided[] = []
   const total = (place: number): number =>
     decided.reduce((sum, { costs }) => sum + (costs[place] ?? 0), 0)
@@ -107,10 +109,10 @@ function decideOrThrow(
       if (next === null) return null
       decided.push(next)
       if (total(HEADROOMS.length - 1) > ROWS_VISITED_MAX) return refuse(command)
-      schema.follow(statement.sql, tokens[at] ?? [])
+      if (changesSchema(tokens[at] ?? [])) copy?.exec(statement.sql)
     }
   } finally {
-    schema.close()
+    copy?.close()
   }
   const headroom = HEADROOMS.find((_, place) => total(place) <= ROWS_VISITED_MAX) ?? 0
   return {
@@ -179,35 +181,6 @@ function costsOf(estimate: (headroom: number) => number): Costs {
   const highest = estimate(HEADROOMS[0])
   const lowest = highest === 0 ? 0 : estimate(0)
   return HEADROOMS.map(rows => (highest === lowest ? lowest : estimate(rows)))
-}
-
-/**
- * The schema that each statement of a command will find. If an earlier statement changes it, it is
- * followed in a copy without rows. Foreign keys, too, can be switched off in a copy only.
- */
-class SchemaAhead {
-  readonly #copy: Database.Database | null
-  readonly db: Database.Database
-
-  constructor(
-    db: Database.Database,
-    statements: readonly (readonly Token[])[],
-    foreignKeys: boolean,
-  ) {
-    const needsCopy = !foreignKeys || statements.slice(0, -1).some(changesSchema)
-    this.#copy = needsCopy ? copySchema(db) : null
-    if (!foreignKeys) this.#copy?.pragma('foreign_keys = OFF')
-    this.db = this.#copy ?? db
-  }
-
-  /** Call it after each statement. */
-  follow(sql: string, tokens: readonly Token[]): void {
-    if (changesSchema(tokens)) this.#copy?.exec(sql)
-  }
-
-  close(): void {
-    this.#copy?.close()
-  }
 }
 
 function copySchema(db: Database.Database): Database.Database {

@@ -143,6 +143,8 @@ function blobLength(length: unknown): number {
 
 /** SQLite numbers this many columns of one name. The names of further ones are random. */
 const EQUAL_NAMES_MAX = 5
+const COLUMNS_OF_NEWEST_TABLE = `SELECT name FROM pragma_table_info(
+  (SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY rowid DESC LIMIT 1))`
 
 /**
  * Refuses a new table whose columns have random names:
@@ -157,7 +159,7 @@ export function requireStableColumns(
 ): void {
   if (!isWord(first, 'create') || !isWord(second, 'table')) return
   const counts = new Map<string, number>()
-  for (const column of columnsOfNewestTable(db)) {
+  for (const column of db.prepare<[], string>(COLUMNS_OF_NEWEST_TABLE).pluck().all()) {
     const name = column.toLowerCase().replace(/:\d+$/, '')
     const count = (counts.get(name) ?? 0) + 1
     counts.set(name, count)
@@ -167,14 +169,4 @@ export function requireStableColumns(
       `more than ${EQUAL_NAMES_MAX} columns have the name ${name}; name them with AS`,
     )
   }
-}
-
-function columnsOfNewestTable(db: Database.Database): readonly string[] {
-  return db
-    .prepare<[], string>(
-      `SELECT name FROM pragma_table_info(
-         (SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY rowid DESC LIMIT 1))`,
-    )
-    .pluck()
-    .all()
 }

@@ -2,6 +2,7 @@ import type Database from 'better-sqlite3'
 import { type Token, tokenize } from '../../../lib/pure/sql-tokenizer.ts'
 import { quoteName } from '../sqlite/database.ts'
 import { SqlRejection } from './deterministic-functions.ts'
+import { withTriggers } from './temporary-triggers.ts'
 
 interface Reference {
   readonly child: string
@@ -98,25 +99,17 @@ export class ForeignKeys {
       EVENTS.map(([kind, event]) => ({ table, kind, event })),
     )
     this.#counts = []
-    try {
-      for (const [at, { table, event }] of counters.entries()) {
-        this.#db.exec(
-          `CREATE TEMP TRIGGER _raft_count_${at} AFTER ${event} ON main.${quoteName(table)}
-           BEGIN SELECT _raft_count(${at}); END`,
-        )
-      }
-      const result = execute()
-      const effects = counters.map(({ kind, table }, at) => ({
-        kind,
-        table,
-        rows: this.#counts[at] ?? 0,
-      }))
-      return { result, effects: effects.filter(({ rows }) => rows > 0) }
-    } finally {
-      for (const at of counters.keys()) {
-        this.#db.exec(`DROP TRIGGER IF EXISTS temp._raft_count_${at}`)
-      }
-    }
+    const triggers = counters.map(
+      ({ table, event }, at) =>
+        `AFTER ${event} ON main.${quoteName(table)} BEGIN SELECT _raft_count(${at}); END`,
+    )
+    const result = withTriggers(this.#db, '_raft_count', triggers, execute)
+    const effects = counters.map(({ kind, table }, at) => ({
+      kind,
+      table,
+      rows: this.#counts[at] ?? 0,
+    }))
+    return { result, effects: effects.filter(({ rows }) => rows > 0) }
   }
 }
 

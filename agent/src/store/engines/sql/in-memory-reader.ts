@@ -1,5 +1,5 @@
 import type { Database } from 'better-sqlite3'
-import { tokenize } from '../../../lib/pure/sql-tokenizer.ts'
+import { isWord, tokenize } from '../../../lib/pure/sql-tokenizer.ts'
 import { PlanCost, ROWS_VISITED_MAX } from './plan-cost.ts'
 import { type QueryRefusal, type QueryRequest, type QueryResponse, runQuery } from './query.ts'
 import { checkWrite } from './statement-rules.ts'
@@ -28,10 +28,8 @@ export class InMemoryReader {
     const tokens = tokenize(sql) ?? []
     const expanded = expandViews(this.#db, tokens)
     if (expanded.expandedTokens > EXPANDED_TOKENS_MAX) return tooCostly()
-    const [first] = tokens
-    const isExplain = first?.kind === 'word' && first.word === 'explain'
     const check = (): QueryRefusal | null => {
-      if (isExplain) return null
+      if (isWord(tokens[0], 'explain')) return null
       const rows = new PlanCost(this.#db, expanded).estimate(sql, params, true)
       return rows > ROWS_VISITED_MAX ? tooCostly() : null
     }

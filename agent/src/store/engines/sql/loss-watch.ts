@@ -1,22 +1,21 @@
 import type Database from 'better-sqlite3'
+
 import { isSqliteError } from '../../../lib/os/sqlite-driver.ts'
 import {
   droppedTable,
   isWord,
   nameAt,
   namesAfter,
-  type Token,
+  type Tokens,
   tokenize,
 } from '../../../lib/pure/sql-tokenizer.ts'
-import { handlesChild } from './child-rows.ts'
+import { lastIdOf } from '../../../sdk/machine/database/stored-schema.ts'
+import { quoteName } from '../sqlite/database.ts'
 import { SqlRejection } from './deterministic-functions.ts'
-import type { ForeignKeys } from './foreign-keys.ts'
+import { type ForeignKeys, hasRows } from './foreign-keys.ts'
 import type { Notice, StatementNotice } from './notices.ts'
 import { REBUILD_ADVICE } from './statement-rules.ts'
-import { copyOf } from './table-copies.ts'
-import { isReplacedLater } from './transaction-plan.ts'
-
-type Tokens = readonly Token[]
+import { handlesChild, isReplacedLater } from './transaction-plan.ts'
 
 interface SchemaRow {
   readonly type: string
@@ -90,7 +89,7 @@ export class LossWatch {
     if (table === undefined) return execute()
     const copy = copyOf(this.#db, table)
     const attached = schema.filter(row => row.type !== 'table' && isSameName(row.table, table))
-    const lastId = this.#lastId(table)
+    const lastId = lastIdOf(this.#db, table)
     const others = this.#foreignKeys.dependentsOf(table).filter(other => other !== table)
     const { result, effects } = this.#foreignKeys.observe(others, () => withAdvice(execute))
     const changed = [...new Set(effects.map(effect => effect.table))].filter(
@@ -118,7 +117,7 @@ export class LossWatch {
       if (schema.some(row => row.type === type && isSameName(row.name, name))) continue
       notices.push({ kind: 'lost', type, name, table })
     }
-    if (lastId !== undefined && (this.#lastId(successor) ?? 0n) < lastId) {
+    if (lastId !== undefined && (lastIdOf(this.#db, successor) ?? 0n) < lastId) {
       notices.push({ kind: 'counter', table, id: String(lastId) })
     }
     return notices
@@ -130,16 +129,6 @@ export class LossWatch {
         'SELECT type, name, tbl_name AS "table", sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY type, name',
       )
       .all()
-  }
-
-  #lastId(table: string): bigint | undefined {
-    const sequences = this.#db.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'")
-    if (sequences.get() === undefined) return undefined
-    return this.#db
-      .prepare<[string], bigint>('SELECT seq FROM main.sqlite_sequence WHERE name = ?')
-      .pluck()
-      .safeIntegers()
-      .get(table)
   }
 }
 
@@ -178,4 +167,54 @@ function tableNamed(schema: readonly SchemaRow[], name: string | null): string |
 
 function isSameName(one: string, other: string | null): boolean {
   return one.toLowerCase() === other?.toLowerCase()
+}
+
+/** What people and tools add to the name of a table while they rebuild it. */
+const AFFIX = /^(?:[^a-z]|new|old|te?mp|copy|backup|bak|alembic|v[0-9])+$/
+/** sqlite-utils adds this, too. */
+const RANDOM_SUFFIX = /(?<=_)[0-9a-f]{12}$/
+
+/**
+ * Finds the table into which the rows of `table` were copied. If there is one, a DROP of `table` is
+ * a step of a rebuild that is spread over several requests.
+ *
+ * A copy has rows, and either a name such as `new_users`, or the same columns and as many rows with the same smallest one.
+ */
+function copyOf(db: Database.Database, table: string): string | null {
+  const others = db
+    .prepare<[string], string>(
+      `SELECT name FROM sqlite_schema WHERE type = 'table' AND name != ?
+       AND name NOT GLOB '_raft*' AND name NOT GLOB '_sessions*' AND name NOT GLOB 'sqlite_*' ORDER BY name`,
+    )
+    .pluck()
+    .all(table)
+  const isNamedAlike = (other: string): boolean =>
+    isVariant(other, table) || isVariant(table, other)
+  return (
+    others.find(other => isNamedAlike(other) && hasRows(db, other)) ??
+    others.find(other => hasSameRows(db, table, other)) ??
+    null
+  )
+}
+
+function isVariant(variant: string, name: string): boolean {
+  const rest = variant.toLowerCase().replace(name.toLowerCase(), '')
+  return rest.length < variant.length && AFFIX.test(rest.replace(RANDOM_SUFFIX, ''))
+}
+
+function hasSameRows(db: Database.Database, table: string, other: string): boolean {
+  const columnsOf = db.prepare<[string], string>('SELECT name FROM pragma_table_info(?)').pluck()
+  const columns = columnsOf.all(table)
+  const present = new Set(columnsOf.all(other))
+  // Ids alone are equal in unrelated tables too.
+  if (columns.length < 2 || !columns.every(column => present.has(column))) return false
+  const terms = columns.map(column => `${quoteName(column)} COLLATE BINARY`)
+  const [own, others] = [table, other].map(name => `main.${quoteName(name)}`)
+  const smallest = (from = ''): string =>
+    `SELECT * FROM (SELECT ${terms} FROM ${from} ORDER BY ${terms} LIMIT 1)`
+  const isSame = db.prepare(
+    `SELECT 1 WHERE (SELECT count(*) FROM ${own}) = (SELECT count(*) FROM ${others})
+     AND EXISTS(${smallest(own)} INTERSECT ${smallest(others)})`,
+  )
+  return isSame.get() !== undefined
 }

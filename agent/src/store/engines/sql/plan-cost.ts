@@ -1,6 +1,7 @@
 import type { Database } from 'better-sqlite3'
-import type { Token } from '../../../lib/pure/sql-tokenizer.ts'
-import { TableSizes } from './table-sizes.ts'
+import { groupBy } from '../../../lib/pure/group-by.ts'
+import { isSign, isWord, type Token, wordOf } from '../../../lib/pure/sql-tokenizer.ts'
+import { quoteName } from '../sqlite/database.ts'
 import type { ExpandedStatement } from './view-expansion.ts'
 
 /** Limit for the estimates of one command. Every node needs some seconds for that many rows. */
@@ -90,9 +91,7 @@ export class PlanCost {
     this.#lookupsMax = Math.max(...texts.map(text => countLookups(text)))
     this.#comparesNull = texts.some(text => count(text, 'is') + count(text, 'isnull') > 0)
     this.#hasSlowWindow = texts.some(
-      text =>
-        count(text, 'over') > 0 &&
-        text.some(token => token.kind === 'word' && SLOW_WINDOW.test(token.word)),
+      text => count(text, 'over') > 0 && text.some(token => SLOW_WINDOW.test(wordOf(token))),
     )
   }
 
@@ -108,7 +107,9 @@ export class PlanCost {
     const loops = plan.filter(({ detail }) => READS_TABLE.test(detail) && !NO_LOOP.test(detail))
     const hasTriggers = triggers.rows > 1 || triggers.calls > 1
     if (loops.length < (isOnlyStatement ? 2 : 1) && !hasTriggers) return 0
-    const planRows = this.#nestedRows(childrenById(plan), FIRST)
+    const children = plan.filter(row => row.parent !== row.id)
+    const childrenById = groupBy(children, row => row.parent)
+    const planRows = this.#nestedRows(childrenById, FIRST)
     const rows = planRows * triggers.rows * triggers.calls
     return isOnlyStatement ? rows : rows + this.#countedRows
   }
@@ -233,23 +234,12 @@ export class PlanCost {
 type Program = readonly Instruction[]
 type Children = ReadonlyMap<number, readonly PlanRow[]>
 
-function childrenById(plan: readonly PlanRow[]): Children {
-  const children = new Map<number, PlanRow[]>()
-  for (const row of plan) {
-    if (row.parent === row.id) continue
-    const siblings = children.get(row.parent)
-    if (siblings === undefined) children.set(row.parent, [row])
-    else siblings.push(row)
-  }
-  return children
-}
-
 function count(text: readonly Token[], word: string): number {
-  return text.filter(token => token.kind === 'word' && token.word === word).length
+  return text.filter(token => isWord(token, word)).length
 }
 
 function countCommas(text: readonly Token[]): number {
-  return text.filter(token => token.kind === 'sign' && token.sign === ',').length
+  return text.filter(token => isSign(token, ',')).length
 }
 
 /** SQLite turns `a = 1 OR a = 2` into `a IN (1, 2)`. */
@@ -270,4 +260,38 @@ function splitPrograms(instructions: readonly Instruction[]): readonly Program[]
 /** Number of triggers that a program calls. */
 function countCalls(program: Program): number {
   return Math.max(1, program.filter(({ opcode }) => opcode === 'Program').length)
+}
+
+const TABLES = `SELECT name FROM sqlite_schema
+  WHERE type = 'table' AND name NOT GLOB '_raft*' AND name NOT GLOB '_sessions*' ORDER BY name`
+
+/** Numbers of rows in the tables that clients created, counted once, when they are first needed. */
+export class TableSizes {
+  readonly #db: Database
+  #counts: readonly number[] | null = null
+
+  constructor(db: Database) {
+    this.#db = db
+  }
+
+  /** 0 if there is no table */
+  get largest(): number {
+    return Math.max(0, ...this.#counted())
+  }
+
+  get total(): number {
+    return this.#counted().reduce((sum, count) => sum + count, 0)
+  }
+
+  #counted(): readonly number[] {
+    this.#counts ??= this.#db
+      .prepare<[], string>(TABLES)
+      .pluck()
+      .all()
+      .map(name => {
+        const count = this.#db.prepare(`SELECT count(*) FROM ${quoteName(name)}`)
+        return Number(count.pluck().get())
+      })
+    return this.#counts
+  }
 }

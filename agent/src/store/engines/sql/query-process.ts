@@ -90,7 +90,7 @@ export class QueryProcess {
     this.#child ??= this.#start()
     const child = this.#child
     child.channel.call('query', this.#file, first.request).then(
-      response => this.#onResponse(child, response),
+      response => child === this.#child && this.#settleFirst(response),
       () => this.#onFailure(child, FAILED),
     )
   }
@@ -119,10 +119,6 @@ export class QueryProcess {
     child.kill('a query has failed')
     this.#child = null
     this.#settleFirst(response)
-  }
-
-  #onResponse(child: QueryChild, response: QueryResponse): void {
-    if (child === this.#child) this.#settleFirst(response)
   }
 
   #settleFirst(response: QueryResponse): void {

@@ -1,20 +1,15 @@
 /**
  * Follows the tables that one command replaces by others of the same name. With the old table, SQLite drops its triggers, its indexes
  * and the counter of AUTOINCREMENT. Stored logs depend on these rules: others need a new version of the command.
+ * So they are not those of sdk/machine/database/rebuilds.ts, which judges migrations, and may get stricter in any release.
  */
 import type Database from 'better-sqlite3'
-import {
-  droppedTable,
-  isWord,
-  nameAt,
-  type Token,
-  tokenize,
-} from '../../../lib/pure/sql-tokenizer.ts'
+import { droppedTable, isWord, nameAt, type Token } from '../../../lib/pure/sql-tokenizer.ts'
+import { keepLastId, lastIdOf, storedTable } from '../../../sdk/machine/database/stored-schema.ts'
 import { SqlRejection } from './deterministic-functions.ts'
 import { hasRows } from './foreign-keys.ts'
 import { newTableName } from './transaction-plan.ts'
 
-const TABLE = "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE"
 /** An index without `sql` is a constraint, which the new table states itself. */
 const ATTACHED = `SELECT type, name FROM sqlite_schema WHERE tbl_name = @table COLLATE NOCASE AND sql NOT NULL
   AND (type = 'trigger' OR name IN (SELECT name FROM pragma_index_list(@table) WHERE "unique")) ORDER BY type, name`
@@ -54,16 +49,17 @@ export class RebuildGuard {
     if (newTableName(this.#statements[at - 1] ?? []) !== null) this.#keepCounters()
     const tokens = this.#statements[at] ?? []
     const name = newTableName(tokens) === null ? droppedTable(tokens) : nameAt(tokens, 2)
-    const table = name === null || this.#formers.has(name) ? undefined : this.#table(name)
+    const table = name === null || this.#formers.has(name) ? undefined : storedTable(this.#db, name)
     if (name === null || table === undefined || !hasRows(this.#db, table.name)) return
-    this.#formers.set(name, { attached: this.#attached(table.name), lastId: this.#lastId(table) })
+    const lastId = lastIdOf(this.#db, table.name)
+    this.#formers.set(name, { attached: this.#attached(table.name), lastId })
   }
 
   /** Call it after the last statement. @throws SqlRejection UNSAFE_REBUILD */
   finish(): void {
     this.#keepCounters()
     for (const [name, { attached }] of this.#formers) {
-      const table = this.#table(name)?.name
+      const table = storedTable(this.#db, name)?.name
       if (table === undefined || !hasRows(this.#db, table)) continue
       const present = this.#attached(table)
       const gone = attached.filter(old => !present.some(isLike(old)) && !this.#isDropped(old))
@@ -105,17 +101,11 @@ export class RebuildGuard {
   #keepCounters(): void {
     for (const [name, former] of this.#formers) {
       const { lastId } = former
-      const table = lastId === undefined ? undefined : this.#table(name)
+      const table = lastId === undefined ? undefined : storedTable(this.#db, name)
       if (lastId === undefined || table === undefined) continue
       former.lastId = undefined
-      if ((this.#lastId(table) ?? lastId) >= lastId) continue
-      this.#db.prepare('DELETE FROM sqlite_sequence WHERE name = ?').run(table.name)
-      this.#db.prepare('INSERT INTO sqlite_sequence VALUES (?, ?)').run(table.name, lastId)
+      keepLastId(this.#db, table, lastId)
     }
-  }
-
-  #table(name: string): { name: string; sql: string } | undefined {
-    return this.#db.prepare<[string], { name: string; sql: string }>(TABLE).get(name)
   }
 
   #attached(table: string): Attached[] {
@@ -123,17 +113,6 @@ export class RebuildGuard {
       .prepare<[{ table: string }], Omit<Attached, 'columns'>>(ATTACHED)
       .all({ table })
       .map(row => ({ ...row, columns: this.#names(INDEX_COLUMNS, row.name) }))
-  }
-
-  /** Undefined without AUTOINCREMENT. */
-  #lastId({ name, sql }: { name: string; sql: string }): bigint | undefined {
-    const isKeyword = (token: Token): boolean =>
-      token.kind === 'word' && !token.quoted && token.word === 'autoincrement'
-    if (!tokenize(sql)?.some(isKeyword)) return undefined
-    const last = this.#db.prepare<[string], bigint>(
-      'SELECT seq FROM sqlite_sequence WHERE name = ?',
-    )
-    return last.pluck().safeIntegers().get(name) ?? 0n
   }
 }
 

@@ -1,8 +1,15 @@
 import type { Database } from 'better-sqlite3'
-import { isSign, isWord, type Token } from '../../../lib/pure/sql-tokenizer.ts'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
+import {
+  isSign,
+  isWord,
+  keywordOf,
+  type Token,
+  type Tokens,
+  wordOf,
+} from '../../../lib/pure/sql-tokenizer.ts'
+import { storedTable } from '../../../sdk/machine/database/stored-schema.ts'
 import { quoteName } from '../sqlite/database.ts'
-
-type Tokens = readonly Token[]
 
 /** Words that end the FROM clause of a SELECT. */
 const AFTER_SOURCES: ReadonlySet<string> = new Set([
@@ -82,7 +89,7 @@ interface Select {
 
 function termsOf(db: Database, sql: string, { texts, select, end }: Select): readonly string[] {
   const [tokens = [], ...views] = texts
-  const isCompound = select.some(token => token.kind === 'word' && COMPOUND.has(token.word))
+  const isCompound = select.some(token => COMPOUND.has(wordOf(token)))
   const from = select.findIndex(token => isWord(token, 'from'))
   if (from === -1 && !isCompound) return []
   // A subquery or a view that is ordered gives its order to the rows.
@@ -108,9 +115,7 @@ function countOrders(tokens: Tokens): number {
 /** The expressions of GROUP BY. */
 function groupTerms(sql: string, group: Tokens, end: number): string {
   const [, by] = group
-  const next = group.find(
-    (token, at) => at > 1 && token.kind === 'word' && AFTER_SOURCES.has(token.word),
-  )
+  const next = group.find((token, at) => at > 1 && AFTER_SOURCES.has(wordOf(token)))
   return sql.slice((by?.start ?? 0) + 'by'.length, next?.start ?? end).trim()
 }
 
@@ -129,17 +134,13 @@ function sourcesOf(sql: string, tokens: Tokens, end: number): readonly Source[] 
   const sources: Source[] = []
   let depth = 0
   for (const [at, token] of tokens.entries()) {
-    if (token.start >= end || (depth === 0 && endsSources(token))) break
+    if (token.start >= end || (depth === 0 && AFTER_SOURCES.has(keywordOf(token)))) break
     if (isSign(token, '(')) depth += 1
     if (isSign(token, ')')) depth -= 1
     const begins = isWord(token, 'from') || isWord(token, 'join') || isSign(token, ',')
     if (depth === 0 && begins) sources.push(sourceAt(sql, tokens, at + 1))
   }
   return sources
-}
-
-function endsSources(token: Token): boolean {
-  return token.kind === 'word' && !token.quoted && AFTER_SOURCES.has(token.word)
 }
 
 function sourceAt(sql: string, tokens: Tokens, at: number): Source {
@@ -156,12 +157,7 @@ function sourceAt(sql: string, tokens: Tokens, at: number): Source {
 /** The columns that identify a row of a table; null for views and others that have none. */
 function keyOf(db: Database, source: Source): string | null {
   if (source.kind !== 'table') return null
-  const table = db
-    .prepare<[string], string>(
-      "SELECT name FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE",
-    )
-    .pluck()
-    .get(source.table)
+  const table = storedTable(db, source.table)?.name
   if (table === undefined) return null
   if (canPrepare(db, `SELECT rowid FROM ${quoteName(table)}`)) return `${source.name}.rowid`
   const columns = db
@@ -181,13 +177,8 @@ function textAt(sql: string, tokens: Tokens, at: number): string {
 
 /** All columns of the result, in their order: rows that are equal in them are the same. */
 function allColumns(db: Database, select: string, withClause: string): readonly string[] {
-  try {
-    const columns = db.prepare(`${withClause} ${select}`).columns().length
-    const terms = Array.from({ length: columns }, (_, at) => `${at + 1} COLLATE BINARY`)
-    return [terms.join(', ')]
-  } catch {
-    return []
-  }
+  const columns = parsedOrNull(() => db.prepare(`${withClause} ${select}`).columns())
+  return columns === null ? [] : [columns.map((_, at) => `${at + 1} COLLATE BINARY`).join(', ')]
 }
 
 /** The text before INSERT or REPLACE: common table expressions that the SELECT may use. */
@@ -223,10 +214,5 @@ function outerTokens(tokens: Tokens): Tokens {
 }
 
 function canPrepare(db: Database, sql: string): boolean {
-  try {
-    db.prepare(sql)
-    return true
-  } catch {
-    return false
-  }
+  return parsedOrNull(() => db.prepare(sql)) !== null
 }

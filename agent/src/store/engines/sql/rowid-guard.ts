@@ -1,8 +1,16 @@
 import type Database from 'better-sqlite3'
 import { isSqliteError } from '../../../lib/os/sqlite-driver.ts'
-import { isSign, isWord, namesAfter, type Token } from '../../../lib/pure/sql-tokenizer.ts'
+import {
+  isSign,
+  isWord,
+  keywordOf,
+  namesAfter,
+  type Tokens,
+} from '../../../lib/pure/sql-tokenizer.ts'
+import { storedTable } from '../../../sdk/machine/database/stored-schema.ts'
 import { quoteName, rowidName } from '../sqlite/database.ts'
 import { SqlRejection } from './deterministic-functions.ts'
+import { withTriggers } from './temporary-triggers.ts'
 import type { ExpandedStatement } from './view-expansion.ts'
 
 /** Largest id of a row. A table that contains it has no next id. */
@@ -11,8 +19,6 @@ const LAST_ID = 2n ** 63n - 1n
 const NEARLY_LAST_ID = LAST_ID - 2n ** 32n
 const NO_ID_LEFT = 'no id is left'
 const CONFLICT_WORDS: ReadonlySet<string> = new Set(['replace', 'ignore', 'fail', 'conflict'])
-
-type Tokens = readonly Token[]
 
 /** A table into which a statement may insert rows. */
 interface Target {
@@ -82,23 +88,16 @@ export class RowidGuard {
   }
 
   #runGuarded<T>(targets: readonly Target[], execute: () => T): T {
-    for (const [at, target] of targets.entries()) {
-      this.#db.exec(
-        `CREATE TEMP TRIGGER _raft_guard_${at} BEFORE INSERT ON main.${target.table}
-         WHEN NEW.${target.id} = -1 AND ${existsIdFrom(LAST_ID, target)}
-         BEGIN SELECT RAISE(ABORT, '${NO_ID_LEFT}'); END`,
-      )
-    }
+    const triggers = targets.map(
+      target => `BEFORE INSERT ON main.${target.table}
+        WHEN NEW.${target.id} = -1 AND ${existsIdFrom(LAST_ID, target)}
+        BEGIN SELECT RAISE(ABORT, '${NO_ID_LEFT}'); END`,
+    )
     try {
-      return execute()
+      return withTriggers(this.#db, '_raft_guard', triggers, execute)
     } catch (error) {
       if (!(isSqliteError(error) && error.message === NO_ID_LEFT)) throw error
       throw new SqlRejection('SQLITE_FULL', 'the table contains the largest id; give the row an id')
-    } finally {
-      // After an error of the disk SQLite may have rolled back the triggers, too.
-      for (const at of targets.keys()) {
-        this.#db.exec(`DROP TRIGGER IF EXISTS temp._raft_guard_${at}`)
-      }
     }
   }
 
@@ -112,11 +111,7 @@ export class RowidGuard {
 
   /** Null: a view, a table without ids, or an unknown name. */
   #readTarget(name: string): Target | null {
-    const found = this.#db
-      .prepare<[string], { readonly name: string; readonly sql: string }>(
-        "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE",
-      )
-      .get(name)
+    const found = storedTable(this.#db, name)
     if (found === undefined) return null
     const table = quoteName(found.name)
     const columns = this.#db
@@ -126,7 +121,8 @@ export class RowidGuard {
     const id = rowidName(columns)
     if (id === undefined || !this.#hasIds(table, id)) return null
     // The word may be in a comment or a name, too. Then the table only needs one more check.
-    const isAutoincrement = /autoincrement/i.test(found.sql) && this.#hasSequences()
+    const isAutoincrement =
+      /autoincrement/i.test(found.sql) && storedTable(this.#db, 'sqlite_sequence') !== undefined
     const condition = existsIdFrom(NEARLY_LAST_ID, { table, id, isAutoincrement })
     const isNearlyFull = this.#db.prepare<[], number>(`SELECT ${condition}`).pluck()
     return { table, id, isAutoincrement, isNearlyFull }
@@ -143,18 +139,9 @@ export class RowidGuard {
     }
   }
 
-  #hasSequences(): boolean {
-    const found = this.#db.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'")
-    return found.get() !== undefined
-  }
-
   #hasIdFrom(id: bigint, target: Target): boolean {
-    return (
-      this.#db
-        .prepare(`SELECT ${existsIdFrom(id, target)}`)
-        .pluck()
-        .get() === 1
-    )
+    const query = this.#db.prepare(`SELECT ${existsIdFrom(id, target)}`)
+    return query.pluck().get() === 1
   }
 }
 
@@ -172,7 +159,7 @@ function existsIdFrom(id: bigint, target: Omit<Target, 'isNearlyFull'>): string 
  */
 function mayLoseTransaction(texts: readonly Tokens[], targets: readonly Target[]): boolean {
   const hasConflictClause = texts.some(text =>
-    text.some(token => token.kind === 'word' && !token.quoted && CONFLICT_WORDS.has(token.word)),
+    text.some(token => CONFLICT_WORDS.has(keywordOf(token))),
   )
   const insertsSeveral = texts.length > 1 || severalRows(texts[0] ?? [])
   return hasConflictClause && insertsSeveral && targets.some(target => target.isAutoincrement)

@@ -31,14 +31,13 @@ import { ForeignKeys } from './foreign-keys.ts'
 import { InMemoryReader } from './in-memory-reader.ts'
 import { LossWatch } from './loss-watch.ts'
 import { valueNotices, warningOf, withNotices } from './notices.ts'
-import { PlanCost, ROWS_VISITED_MAX } from './plan-cost.ts'
+import { PlanCost, ROWS_VISITED_MAX, TableSizes } from './plan-cost.ts'
 import type { QueryResponse } from './query.ts'
 import { QueryProcess } from './query-process.ts'
 import { RebuildGuard } from './rebuild-guard.ts'
 import { answerTo, RefusalDetails } from './result-codes.ts'
 import { RowidGuard } from './rowid-guard.ts'
 import { checkRead, checkWrite, type SqlError } from './statement-rules.ts'
-import { TableSizes } from './table-sizes.ts'
 import { type Control, controlOf } from './transaction-plan.ts'
 import { EXPANDED_TOKENS_MAX, type ExpandedStatement, expandViews } from './view-expansion.ts'
 
@@ -72,6 +71,7 @@ interface Execution {
  */
 const ROWS_MAX = 1000
 const RESULT_BYTES_MAX = 256 * 1024
+const WRITES_NOTHING = 'the statement writes nothing; send it to /fsm/sql/query'
 
 /** Executes commands on the writer's connection, inside its open transaction. */
 class SqlExecutor {
@@ -164,7 +164,9 @@ class SqlExecutor {
       throw new SqlRejection('TOO_COSTLY', `views expand to over ${EXPANDED_TOKENS_MAX} tokens`)
     }
     const statement = this.#db.prepare<unknown[], SqliteValue[]>(sql)
-    requireWrite(statement, tokens, command)
+    // For SQLite, DROP TRIGGER IF EXISTS is a read if there is nothing to do.
+    if (statement.readonly && !(command.isGuarded && changesSchema(tokens)))
+      throw new SqlRejection('STATEMENT_NOT_ALLOWED', WRITES_NOTHING)
     const bound = toBoundValues(params)
     if (!Array.isArray(bound)) throw new SqlRejection('BAD_STATEMENT', bound.problem)
     if (!command.isDecided) this.#requireAffordable(expanded, sql, bound)
@@ -197,20 +199,6 @@ class SqlExecutor {
     if (this.#rowsLeft >= 0) return
     throw new SqlRejection('TOO_COSTLY', `estimated cost exceeds ${ROWS_VISITED_MAX} rows`)
   }
-}
-
-/** @throws SqlRejection */
-function requireWrite(
-  { readonly }: Pick<Database.Statement, 'readonly'>,
-  tokens: readonly Token[],
-  { isGuarded }: LoggedCommand,
-): void {
-  // For SQLite, DROP TRIGGER IF EXISTS is a read if there is nothing to do.
-  if (!readonly || (isGuarded && changesSchema(tokens))) return
-  throw new SqlRejection(
-    'STATEMENT_NOT_ALLOWED',
-    'the statement writes nothing; send it to /fsm/sql/query',
-  )
 }
 
 /** A command that violates a foreign key is rejected, so `PRAGMA foreign_key_check` has no rows. */
@@ -358,10 +346,8 @@ function isTooLarge(error: unknown): boolean {
 }
 
 function toAnswer(response: QueryResponse): SqlAnswer {
-  if (response.kind === 'refused') {
-    const { code, detail } = response
-    return { error: { code, detail } }
-  }
+  if (response.kind === 'refused')
+    return { error: { code: response.code, detail: response.detail } }
   const { columns } = response
   const values = response.rows as SqliteValue[][]
   const rows = values.map(row => row.map(toJson))

@@ -36,30 +36,21 @@ const STATUS: Readonly<Record<string, 413 | 500 | 503>> = {
   NOT_SERVING: 503,
 }
 
-type Engine = Pick<SqlEngine, 'decide' | 'refusalDetail'>
-
 /** `POST execute` goes through the Raft log; `POST query` reads this node. */
-function sqlRoutes(host: MachineHost, engine: () => Engine, mayBeMixed: () => boolean): WebApp {
+function sqlRoutes(host: MachineHost, owner: SqlStateMachine): WebApp {
   return new Hono()
-    .post('/execute', c => execute(c, host, engine, mayBeMixed))
+    .post('/execute', c => execute(c, host, owner))
     .post('/query', c => query(c, host))
     .notFound(c =>
       refused(c, 'NOT_FOUND', 'unknown route; use POST /fsm/sql/execute or POST /fsm/sql/query'),
     )
 }
 
-async function execute(
-  c: Context,
-  host: MachineHost,
-  engine: () => Engine,
-  mayBeMixed: () => boolean,
-): Promise<Response> {
+async function execute(c: Context, host: MachineHost, owner: SqlStateMachine): Promise<Response> {
   const body = readBody(new Uint8Array(await c.req.arrayBuffer()), parseExecute)
   if ('problem' in body) return refused(c, 'BAD_BODY', body.problem)
-  const {
-    content: command,
-    losses: [loss],
-  } = body
+  const command = body.content
+  const [loss] = body.losses
   if (loss !== undefined) return refused(c, 'BAD_BODY', loss)
   const refusal = refusalOf(c, command)
   if (refusal !== null) return refusal
@@ -68,14 +59,14 @@ async function execute(
     return refused(c, 'STATEMENT_NOT_ALLOWED', `statements.${plan.at}: ${plan.detail}`)
   }
   const { foreignKeys } = plan
-  const decided = decideOrRefuse(c, engine(), command, foreignKeys)
+  const decided = decideOrRefuse(c, owner.openEngine(), command, foreignKeys)
   if (decided instanceof Response) return decided
   const requested = encodeCommand(command)
   const logged = encodeWatched({
     ...(decided ?? command),
     isDecided: decided !== null,
     isGuarded: (host.status().featureLevel ?? 0) >= featureLevelOf('2.0'),
-    isCompared: mayBeMixed(),
+    isCompared: owner.mayBeMixed(),
     foreignKeys,
   })
   try {
@@ -86,7 +77,7 @@ async function execute(
     return json(results, [...warnings, ...plan.warnings, ...unused])
   } catch (error) {
     if (!(error instanceof Unserved)) throw error
-    const detail = engine().refusalDetail(logged, error.code)
+    const detail = owner.openEngine().refusalDetail(logged, error.code)
     if (detail === null) throw error
     return withDetail(error.getResponse(), detail)
   }
@@ -123,7 +114,7 @@ function refusalOf(c: Context, { statements, transaction }: SqlCommand): Respons
 /** Deciding reads the database. If this host's disk fails, the command is not in the log, so the client may repeat it. */
 function decideOrRefuse(
   c: Context,
-  engine: Engine,
+  engine: SqlEngine,
   command: SqlCommand,
   foreignKeys: boolean,
 ): DecidedCommand | Response | null {
@@ -178,8 +169,7 @@ function refused(
  *       sql-engine.ts, on every node:
  *         deterministic-functions.ts       replace now and random(), refuse random names of columns
  *         rowid-guard.ts                   refuse ids that SQLite would choose at random
- *         loss-watch.ts, notices.ts        report what a DROP or REPLACE removes elsewhere
- *         table-copies.ts, child-rows.ts   tell whether a DROP is a step of an unsafe rebuild
+ *         loss-watch.ts, notices.ts        report what a DROP or REPLACE removes elsewhere, and refuse an unsafe rebuild
  *         rebuild-guard.ts                 keep the triggers, unique indexes and counter of a rebuilt table
  *         change-digest.ts                 hash the changed rows, if the nodes' versions of SQLite may differ
  *         foreign-keys.ts                  check foreign keys that were off
@@ -208,13 +198,14 @@ function refused(
  */
 export class SqlStateMachine extends SqliteStateMachine<Uint8Array, Promise<PlugInAnswer>> {
   readonly name = 'sql'
-  readonly routes: Routes
+  readonly routes: Routes = host => sqlRoutes(host, this)
+  /** Returns the engine of the database that is open now. */
+  readonly openEngine: () => SqlEngine
   readonly sqliteVersion: string = sqliteVersion()
   /** Whether another node may have another version of SQLite. The agent replaces this function. */
   mayBeMixed = (): boolean => false
 
   constructor({ directory }: PlugInPlace) {
-    /** of the database that is open now */
     let engine: SqlEngine
     const file = directory === null ? null : join(directory, 'sql.sqlite')
     super(file, {
@@ -228,12 +219,7 @@ export class SqlStateMachine extends SqliteStateMachine<Uint8Array, Promise<Plug
         return engine
       },
     })
-    this.routes = host =>
-      sqlRoutes(
-        host,
-        () => engine,
-        () => this.mayBeMixed(),
-      )
+    this.openEngine = () => engine
   }
 }
 

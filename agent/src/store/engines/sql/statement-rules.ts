@@ -2,6 +2,7 @@ import {
   commonTableExpressions,
   isSign,
   isWord,
+  keywordOf,
   type Token,
   tokenize,
 } from '../../../lib/pure/sql-tokenizer.ts'
@@ -90,10 +91,9 @@ function checkFirstWord(
 ): SqlError | null {
   const [first] = tokens
   if (first === undefined) return error('BAD_SQL', 'the statement is empty')
-  const word = first.kind === 'word' && !first.quoted ? first.word : ''
-  if (allowed.has(word)) return null
+  if (allowed.has(keywordOf(first))) return null
   const list = named.join(', ').toUpperCase()
-  return error('STATEMENT_NOT_ALLOWED', `a statement must begin with one of ${list}`)
+  return notAllowed(`a statement must begin with one of ${list}`)
 }
 
 function checkWords(
@@ -124,18 +124,11 @@ function checkWrittenWord({ word, quoted }: Word, before: Token | undefined): Sq
       `"${word.slice(0, 32)}" looks like a part of a query plan; pass it as a parameter, or choose another name`,
     )
   }
-  switch (word) {
-    case 'rollback':
-      return notAllowed('ROLLBACK would undo other commands; use ABORT')
-    case 'deferred':
-      return notAllowed('deferred constraints are not allowed; declare them INITIALLY IMMEDIATE')
-    case 'virtual':
-      return isWord(before, 'create')
-        ? notAllowed('virtual tables are not allowed: snapshots do not contain their data')
-        : null
-    default:
-      return null
-  }
+  if (word === 'rollback') return notAllowed('ROLLBACK would undo other commands; use ABORT')
+  if (word === 'deferred')
+    return notAllowed('deferred constraints are not allowed; declare them INITIALLY IMMEDIATE')
+  if (word !== 'virtual' || !isWord(before, 'create')) return null
+  return notAllowed('virtual tables are not allowed: snapshots do not contain their data')
 }
 
 function checkReadWord({ word }: Word): SqlError | null {

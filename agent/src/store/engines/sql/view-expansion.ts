@@ -3,9 +3,10 @@ import {
   commonTableExpressions,
   isSign,
   isWord,
-  type Token,
+  type Tokens,
   tokenize,
 } from '../../../lib/pure/sql-tokenizer.ts'
+import type { SchemaEntry } from '../../../sdk/machine/database/stored-schema.ts'
 
 /**
  * Limit for the tokens that views and common table expressions add to one statement. SQLite needs
@@ -15,7 +16,6 @@ export const EXPANDED_TOKENS_MAX = 10_000
 /** Limit for definitions that name each other. */
 const DEPTH_MAX = 200
 
-type Tokens = readonly Token[]
 /**
  * Tokens by the lower-case name that they define. SQLite may distinguish names that are equal here.
  */
@@ -38,19 +38,13 @@ export interface ExpandedStatement {
   readonly expandedTokens: number
 }
 
-interface SchemaRow {
-  readonly type: string
-  readonly name: string
-  readonly sql: string
-}
-
 /** To prepare this query takes longer than a small write. */
-const definitionQueries = new WeakMap<Database, Statement<[], SchemaRow>>()
+const definitionQueries = new WeakMap<Database, Statement<[], SchemaEntry>>()
 
-function viewsAndTriggers(db: Database): readonly SchemaRow[] {
+function viewsAndTriggers(db: Database): readonly SchemaEntry[] {
   const query =
     definitionQueries.get(db) ??
-    db.prepare<[], SchemaRow>(
+    db.prepare<[], SchemaEntry>(
       "SELECT type, name, sql FROM sqlite_schema WHERE type IN ('view', 'trigger') ORDER BY name",
     )
   definitionQueries.set(db, query)
@@ -59,14 +53,13 @@ function viewsAndTriggers(db: Database): readonly SchemaRow[] {
 
 /** Expands a statement with the views and triggers of the present schema. */
 export function expandViews(db: Database, statement: Tokens): ExpandedStatement {
-  const stored = viewsAndTriggers(db).map(({ type, name, sql }) => ({
-    type,
-    name: name.toLowerCase(),
-    tokens: tokenize(sql) ?? [],
-  }))
   const views: Definitions = new Map()
-  for (const { type, name, tokens } of stored) if (type === 'view') define(views, name, tokens)
-  const triggers = stored.flatMap(({ type, tokens }) => (type === 'trigger' ? [tokens] : []))
+  const triggers: Tokens[] = []
+  for (const { type, name, sql } of viewsAndTriggers(db)) {
+    const tokens = tokenize(sql) ?? []
+    if (type === 'view') define(views, name.toLowerCase(), tokens)
+    else triggers.push(tokens)
+  }
   const expansion = new Expansion([statement, ...triggers], views)
   const used = [...expansion.viewsUsedBy(statement)].flatMap(name => views.get(name) ?? [])
   const expandedTokens = preparedTexts(statement, triggers, views).reduce(

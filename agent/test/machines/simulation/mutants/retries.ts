@@ -106,7 +106,7 @@ export const RETRY_MUTANTS: readonly Change[] = [
   {
     id: 'R74',
     change: "a visitor's long key belongs to an address",
-    file: 'src/machines/process/request-keys.ts',
+    file: 'src/machines/process/caller.ts',
     find: 'given.length >= LONG_KEY_CHARS',
     replace: 'given.length > LONG_KEY_CHARS',
   },

@@ -25,6 +25,7 @@ import {
 } from '../../../../sdk/engine/state-machine.ts'
 import { CommandKeys } from '../../../../sdk/machine/contract/command-keys.ts'
 import { NotServing, type WriteOutcome } from '../../../../store/api/node-api.ts'
+import { ownProblem } from '../../../shared/client-problems.ts'
 import { HostedRequest } from '../../../shared/hosted-request.ts'
 import {
   type Outcome,
@@ -128,6 +129,6 @@ export class EngineRequest extends HostedRequest {
     const what = `${part} of the state machine ${this.#context.engine.name}`
     this.#context.logError(error, `a request failed in ${what}`)
     const detail = `an error in ${what}; see this agent's log`
-    return { status: 500, code: 'INTERNAL', detail, retryable: false }
+    return ownProblem(500, 'INTERNAL', detail)
   }
 }

@@ -6,7 +6,7 @@ import { runAsUser } from '../../../../lib/os/user-code.ts'
 import { isEventStream } from '../../../../lib/pure/event-stream.ts'
 import { endWithWorker } from '../../../../nginx/old-workers.ts'
 import type { Exchange } from '../../../../platform/http/exchange.ts'
-import { keepOpen } from '../../requests/streams/keep-alive.ts'
+import { keepOpen } from '../../requests/streams/event-source.ts'
 
 /** If the body fails, the library logs that and sends 500, or cuts a response that has begun. */
 export async function writeResponse(

@@ -7,8 +7,8 @@ import { isRefusal, refuse } from '../../../../platform/http/reply.ts'
 import type { RouteOf } from '../../../../platform/http/route.ts'
 import { MACHINE_BODY_BYTES, RELAYED_PATH, RELAYED_TYPE } from '../../../../types/visitors.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
+import { Bodies } from '../../admission/uploads.ts'
 import { AGENTS_ONLY } from '../../leader/leader-route.ts'
-import { Bodies } from './bodies.ts'
 import type { VisitorServer } from './server.ts'
 
 const MESSAGE_BYTES_MAX = MACHINE_BODY_BYTES.max + 2 * VISITOR_LIMITS.headBytes

@@ -1,4 +1,5 @@
 /** What a visitor gets of a state machine's response: nothing about the cluster's nodes. No I/O. */
+
 import type { IncomingMessage } from 'node:http'
 import { addAbortSignal, type Readable } from 'node:stream'
 import { latin1 } from '../../../../lib/os/buffers.ts'
@@ -12,8 +13,8 @@ import {
   REJECTED_HEADER,
   STATUS_HEADER,
 } from '../../../../types/visitors.ts'
+import { forVisitor, ownProblem } from '../../../shared/client-problems.ts'
 import type { ResponseHeaders } from '../../../shared/protocol.ts'
-import { forVisitor } from '../../../shared/visitor-problems.ts'
 import type { Answer } from '../../requests/requests.ts'
 
 export interface VisitorReply {
@@ -27,12 +28,11 @@ export interface VisitorReply {
 const REFUSAL = { BYTES_MAX: 8 * 1024, WAIT_MS: 1_000 }
 const JSON_TYPE = /^application\/(?:[\w.-]+\+)?json(?=$|[ ;])/i
 
-export const BUSY: Problem = {
-  status: 503,
-  code: 'OVERLOADED',
-  detail: 'too many visitors are waiting; nothing was changed. Try again',
-  retryable: true,
-}
+export const BUSY: Problem = ownProblem(
+  503,
+  'OVERLOADED',
+  'too many visitors are waiting; nothing was changed. Try again',
+)
 
 export function visitorReply(answer: Answer, incoming: IncomingMessage): VisitorReply {
   const given = 'code' in answer ? responseOf(answer) : answer
@@ -112,7 +112,5 @@ function responseOf(problem: Problem) {
 function withoutNodes(body: string): string {
   const problem = parsedOrNull(() => JSON.parse(Buffer.from(body, 'latin1').toString()))
   if (problem?.leader === undefined) return body
-  return Buffer.from(`${JSON.stringify({ ...forVisitor(problem), leader: null })}\n`).toString(
-    'latin1',
-  )
+  return latin1(Buffer.from(`${JSON.stringify({ ...forVisitor(problem), leader: null })}\n`))
 }

@@ -1,7 +1,7 @@
 /** The socket on which the sites of this host's nginx send their visitors. Like `server.socket`, only nginx's group can open it. */
+
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { setTimeout as pause } from 'node:timers/promises'
 import { latin1 } from '../../../../lib/os/buffers.ts'
 import {
   acceptBacklog,
@@ -11,37 +11,84 @@ import {
   waitUntilEmpty,
 } from '../../../../lib/os/sockets.ts'
 import { VisitorSocket } from '../../../../lib/os/visitor-socket.ts'
+import { pollUntil } from '../../../../lib/os/wait.ts'
 import { featureLevelOf, UPGRADE_UNFINISHED } from '../../../../lib/pure/releases.ts'
 import { type Api, statusOrNull } from '../../../../platform/http/exchange.ts'
 import { isRefusal, type Problem, type Refusal, refuse } from '../../../../platform/http/reply.ts'
 import type { Config } from '../../../../platform/settings/config.ts'
 import { LONG_REPLY_BYTES, noMemoryForReply } from '../../../../server/http/reply-memory.ts'
-import { MACHINE_BODY_BYTES } from '../../../../types/visitors.ts'
+import {
+  CONNECTIONS_RESERVE,
+  LIMITS_HEADER,
+  MACHINE_BODY_BYTES,
+} from '../../../../types/visitors.ts'
 import { callerIdOf } from '../../../shared/caller-id.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
-import { type Holder, holdWhileOpen, Shares } from '../../admission/shares.ts'
-import { afterBody, readUpload } from '../../admission/uploads.ts'
+import { type Holder, holdWhileOpen, type Share, Shares } from '../../admission/shares.ts'
+import { afterBody, Bodies, readUpload } from '../../admission/uploads.ts'
 import type { Answer } from '../../requests/requests.ts'
-import { isEventSource } from '../../requests/streams/event-source.ts'
+import { isEventSource, wantsEvents } from '../../requests/streams/event-source.ts'
 import { dismiss } from '../../requests/streams/result-stream.ts'
-import { sendBody } from '../../requests/streams/send-body.ts'
-import { Bodies } from './bodies.ts'
-import { Connections } from './connections.ts'
+import { sendBody } from '../client-replies.ts'
 import { accessReply, BUSY, type VisitorReply, visitorReply } from './replies.ts'
-import { hasEvents } from './unfinished.ts'
 import { readVisit, type Visit } from './visit.ts'
-import type { Visitors } from './visitors.ts'
+import { hasEvents, type Visitors } from './visitors.ts'
 
 const CLOSE_GRACE_MS = 1_000
 /** How long a starting agent leaves the visitors to the relay at most. */
-const START_WAIT_MS = 30_000
-const POLL_MS = 100
+const START_WAIT = { timeoutMs: 30_000, pollMs: 100 }
 
 const TOO_LARGE = tooLarge(`it may have ${MACHINE_BODY_BYTES.max} bytes`)
 /** An agent of the previous release would let uploads take the room of other requests. */
 const NO_UPLOADS_YET = tooLarge(
   `it may have ${MACHINE_BODY_BYTES.usual} bytes while ${UPGRADE_UNFINISHED}`,
 )
+
+const OF_AGENT = `${VISITOR_LIMITS.connections}:agent`
+const COUNTER = /^\d{1,5}:.{1,300}$/
+const COUNTERS_IN_HEADER_MAX = 3
+/** Each reload of nginx brings new counters. The unused ones are dropped after so many new headers. */
+const HEADERS_MAX = 1024
+
+/**
+ * Divides connections fairly among visitors. The agent has a limit, and nginx has its own. When nginx reaches one, it refuses the
+ * next visitor, even if a single other visitor holds all connections. So nginx lists its limits in `LIMITS_HEADER`, each as
+ * `LIMIT:KEY`, and the agent enforces them first, by the rule of ../../admission/shares.ts.
+ */
+export class Connections {
+  readonly #byCounter = new Map<string, Shares>()
+  readonly #byHeader = new Map<string, readonly Shares[]>()
+
+  /** Counts a request until its response has ended. @returns null if it must be refused */
+  take(holder: Holder, outgoing: ServerResponse): Pick<Share, 'onLoss'> | null {
+    const { accept = '', [LIMITS_HEADER]: limits = '' } = outgoing.req.headers
+    // A caller's event streams count as a separate caller. Otherwise the watchers behind one address could lock out its commands.
+    const counted = wantsEvents(accept) ? { ...holder, caller: `events ${holder.caller}` } : holder
+    return holdWhileOpen(outgoing, this.#sharesOf(String(limits)), counted)
+  }
+
+  #sharesOf(header: string): readonly Shares[] {
+    const known = this.#byHeader.get(header)
+    if (known !== undefined) return known
+    if (this.#byHeader.size >= HEADERS_MAX) this.#dropUnused()
+    const ofNginx = header.split(' ', COUNTERS_IN_HEADER_MAX).filter(text => COUNTER.test(text))
+    const all = [...ofNginx, OF_AGENT].map(counter => {
+      const total = Number.parseInt(counter, 10)
+      const reserve = Math.floor(total * CONNECTIONS_RESERVE)
+      const shares = this.#byCounter.get(counter) ?? new Shares(total - reserve, reserve)
+      this.#byCounter.set(counter, shares)
+      return shares
+    })
+    this.#byHeader.set(header, all)
+    return all
+  }
+
+  #dropUnused(): void {
+    this.#byHeader.clear()
+    for (const [counter, { isUnused }] of this.#byCounter)
+      if (isUnused) this.#byCounter.delete(counter)
+  }
+}
 
 export class VisitorServer {
   readonly #visitors: Visitors
@@ -78,9 +125,9 @@ export class VisitorServer {
     if (socket === null) return
     await clearSocketPath(socket.next)
     await listen(server, { path: socket.next }, this.#mode)
-    const end = performance.now() + START_WAIT_MS
+
     const isReady = () => statusOrNull(api)?.ready && !this.#visitors.isStarting
-    while (!isReady() && performance.now() < end && (await socket.isRelayed())) await pause(POLL_MS)
+    await pollUntil(async () => isReady() || !(await socket.isRelayed()), START_WAIT)
     if (this.#isLeaving) return
     await socket.take()
     this.#hasSocket = true

@@ -140,7 +140,7 @@ function shownHeaders(raw: readonly string[]): string[] {
 /**
  * Combines an `Idempotency-Key` with the visitor's identity, so that two visitors can use the same key. The address serves as
  * the identity only if there is no other, because it may change between two attempts. The machine's process may use a long key
- * alone: see process/request-keys.ts.
+ * alone: see `keysOf` in process/caller.ts.
  */
 function ownKey(key: string, caller: PassedCaller, { authorization }: IncomingHttpHeaders): string {
   const { user, address } = caller

@@ -12,19 +12,20 @@
  * - A request without an `Idempotency-Key` is sent again although it may have been applied (../../leader/attempts.ts).
  */
 
+import type { Duplex, Readable } from 'node:stream'
 import { SystemClock } from '../../../../lib/os/clock.ts'
+import { isEventStream } from '../../../../lib/pure/event-stream.ts'
 import type { Api } from '../../../../platform/http/exchange.ts'
 import { READ_ONLY } from '../../../../platform/http/leader-forwarding.ts'
 import { consistencyProblem } from '../../../../platform/http/read-write.ts'
 import { OUTCOME_PROBLEMS, type Refusal } from '../../../../platform/http/reply.ts'
 import { asLogIndex } from '../../../../raft/types.ts'
 import type { MemberStatus, NodeStatus } from '../../../../store/api/node-api.ts'
-import type { ServingState } from '../../../../types/visitors.ts'
+import { type ServingState, SHORT_REQUEST_MS } from '../../../../types/visitors.ts'
+import { UNAVAILABLE } from '../../../shared/client-problems.ts'
 import { continuesRoute, isUpgraded, type NewRequest } from '../../../shared/protocol.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
-import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
-import { Shares } from '../../admission/shares.ts'
-import { Slots } from '../../admission/slots.ts'
+import { Shares, Slots } from '../../admission/shares.ts'
 import { afterBody, type Upload, Uploads } from '../../admission/uploads.ts'
 import { untilDecided } from '../../leader/attempts.ts'
 import { LeaderBatches } from '../../leader/batches.ts'
@@ -33,7 +34,6 @@ import type { DeployedMachine } from '../../machine.ts'
 import type { Machines } from '../../machines.ts'
 import { type Answer, type Client, weightOf } from '../../requests/requests.ts'
 import { BUSY } from './replies.ts'
-import { Unfinished } from './unfinished.ts'
 import type { Visit } from './visit.ts'
 
 /** How long the response to a write waits for this node to apply it. */
@@ -55,6 +55,56 @@ interface Usage {
   readonly uploads: Uploads
   /** The requests that are at the leader. */
   readonly forwarded: Slots
+}
+
+/** What a stopping agent waits for. Watched queries do not count: they never end, and their clients connect again. */
+class Unfinished {
+  /** The number of requests without a response yet, from this host's nginx and from other agents. */
+  requests = 0
+  readonly #bodies = new Set<Readable>()
+  /**
+   * The connections on which nginx has sent a request. It may send another until it closes them, so the agent must not close them first.
+   */
+  readonly #connections = new Set<Duplex>()
+
+  get size(): number {
+    return this.responses + this.#connections.size
+  }
+
+  /** Counts the responses that have not begun, and those that are being streamed. */
+  get responses(): number {
+    return this.requests + this.#bodies.size
+  }
+
+  addConnection(connection: Duplex): void {
+    if (this.#connections.has(connection)) return
+    this.#connections.add(connection)
+    connection.once('close', () => this.dropConnection(connection))
+  }
+
+  dropConnection(connection: Duplex): void {
+    this.#connections.delete(connection)
+  }
+
+  /** Counts a streamed body until it ends. A route's event stream may never end, so it counts only at first. */
+  addBodyOf(answer: Answer): Answer {
+    if ('code' in answer || answer.stream?.destroyed !== false || answer.isWatched) return answer
+    const { stream } = answer
+    const drop = (): void => void this.#bodies.delete(stream)
+    const timer = hasEvents(answer) ? setTimeout(drop, SHORT_REQUEST_MS).unref() : undefined
+    this.#bodies.add(stream)
+    stream.once('close', () => {
+      clearTimeout(timer)
+      drop()
+    })
+    return answer
+  }
+}
+
+export function hasEvents(answer: Answer): boolean {
+  return (
+    !('code' in answer) && answer.stream !== null && isEventStream(answer.headers['content-type'])
+  )
 }
 
 export class Visitors {
@@ -197,12 +247,8 @@ export class Visitors {
   async drain({ name, deployment, ms }: DrainNotice): Promise<number> {
     const machine = this.#machines.get(name)
     machine?.requests.drain(deployment, ms)
-    return (
-      (await machine
-        ?.running()
-        ?.call('countOpenRoutes')
-        .catch(() => 0)) ?? 0
-    )
+    const routes = machine?.running()?.call('countOpenRoutes')
+    return (await routes?.catch(() => 0)) ?? 0
   }
 
   async #forward(

@@ -8,6 +8,7 @@
  *   like that of a file.
  * - Each directory above these becomes a mount point, which a machine cannot rename.
  */
+
 import type { Dirent, Stats } from 'node:fs'
 import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -316,4 +317,31 @@ function optionFor(mount: Mount): string[] {
 
 function isTmpfs({ kind }: Mount): boolean {
   return kind === 'directory' || kind === 'filtered'
+}
+
+/**
+ * A sandbox shows the entries that the runtime directory had at its start. So when a database restarts, a state machine needs a new
+ * sandbox to find its socket again. Other entries come and go too often to restart machines for them.
+ * Returns a function that finds an entry which a machine may miss in a sandbox with these mounts.
+ */
+export function unseenBy(
+  mounts: readonly Mount[],
+): (now: readonly Mount[]) => Promise<Mount | undefined> {
+  const seen = new Map(mounts.flatMap(({ path, version }) => (version ? [[path, version]] : [])))
+  return async now => {
+    for (const mount of now) {
+      const { path, version } = mount
+      if (version === undefined || version === seen.get(path)) continue
+      if (await matters(path, seen.has(path))) return mount
+    }
+    return undefined
+  }
+}
+
+/** A socket matters, and so does a directory that has one. A replaced directory also matters if it has anything else. */
+function matters(path: string, isReplaced: boolean): Promise<boolean> {
+  return readdir(path, { withFileTypes: true }).then(
+    entries => entries.some(entry => isReplaced || entry.isSocket()),
+    error => codeOf(error) === 'ENOTDIR',
+  )
 }

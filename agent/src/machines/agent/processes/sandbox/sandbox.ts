@@ -7,11 +7,13 @@
  * A sandbox cannot be changed, so its process is ended when a place has changed. A machine runs without one only if the host
  * allows none, has agreed to that by `allow_no_sandbox`, and has had no sandbox since it agreed.
  */
+
 import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { privateTmp } from '../../../../lib/os/temporary-directory.ts'
+import { pollUntil } from '../../../../lib/os/wait.ts'
 import { messageOf } from '../../../../lib/pure/error-message.ts'
 import type { Agent } from '../../../../server/feature.ts'
 import { noSandboxAdvice } from '../../../shared/host-advice.ts'
@@ -26,9 +28,9 @@ import {
   optionsFor,
   type Places,
   show,
+  unseenBy,
 } from './mounts.ts'
 import { ownPlaces } from './own-places.ts'
-import { unseenBy } from './unseen-entries.ts'
 
 /** How often the places are looked up again. */
 const SURVEY_MS = 2_000
@@ -137,8 +139,8 @@ export class Sandbox {
       if (runsMachineCode) this.#requireConsent(support.lack)
       return null
     }
-    while (this.#stored.cgiSockets() === null && this.#clock.now() < this.#sitesDueAt)
-      await sleep(SITES_WAIT.POLL_MS)
+    const timeoutMs = this.#sitesDueAt - this.#clock.now()
+    await pollUntil(() => this.#stored.cgiSockets(), { timeoutMs, pollMs: SITES_WAIT.POLL_MS })
     this.#survey = null
     const hidden = await this.#hidden()
     const shown = await show(home, 'own', hidden)

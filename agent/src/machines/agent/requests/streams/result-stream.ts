@@ -1,8 +1,7 @@
 /** The body of a watched query. While its client reads nothing, it keeps only the newest result. */
 import { Readable } from 'node:stream'
 import { type Holder, type Share, Shares } from '../../admission/shares.ts'
-import { retryField } from './event-source.ts'
-import { COMMENT } from './keep-alive.ts'
+import { COMMENT, retryField } from './event-source.ts'
 
 /** The memory for the results of all state machines that clients have not read yet. */
 const UNREAD_BYTES_MAX = 128 * 1024 * 1024

@@ -5,6 +5,7 @@ import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
 import { isEventStream } from '../../../../lib/pure/event-stream.ts'
 import { endWithWorker, WORKER_HEADER } from '../../../../nginx/old-workers.ts'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../../platform/http/reply.ts'
+import { ownProblem } from '../../../shared/client-problems.ts'
 import { cpuTimeCap } from '../../../shared/cpu-time.ts'
 import type {
   NewResult,
@@ -14,8 +15,7 @@ import type {
 } from '../../../shared/protocol.ts'
 import { type Holder, holdWhileOpen, Shares } from '../../admission/shares.ts'
 import type { MachineProcess } from '../../processes/machine-process.ts'
-import { headerOf, retryField } from './event-source.ts'
-import { KeepAlive, keepOpen } from './keep-alive.ts'
+import { headerOf, KeepAlive, keepOpen, retryField } from './event-source.ts'
 import { dismiss, ResultEvent, ResultStream } from './result-stream.ts'
 
 /** The streamed responses of one machine. Watched queries count against `WATCHERS_MAX` instead. */
@@ -29,12 +29,11 @@ const VISITORS_PART = 0.75
 /** After this many writes the event loop runs, so that Raft is not delayed. */
 const WRITES_PER_YIELD = 256
 
-const TOO_MANY_WATCHERS: Problem = {
-  status: 429,
-  code: 'TOO_MANY_WATCHES',
-  detail: 'this gateway already serves its maximum of watched queries. Try again later',
-  retryable: true,
-}
+const TOO_MANY_WATCHERS: Problem = ownProblem(
+  429,
+  'TOO_MANY_WATCHES',
+  'this gateway already serves its maximum of watched queries. Try again later',
+)
 
 /** A limit on streams, and the visitors' part of it. */
 class StreamLimit {
@@ -95,10 +94,6 @@ export class Streams {
 
   get watchers(): number {
     return this.#watchers.size
-  }
-
-  get hasWatchers(): boolean {
-    return this.#watchers.size > 0
   }
 
   open(origin: Origin, response: Response): Opened {

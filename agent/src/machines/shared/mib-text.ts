@@ -1,3 +1,0 @@
-export function mibText(bytes: number): string {
-  return `${Number((bytes / 2 ** 20).toFixed(1))} MiB`
-}
