@@ -19,9 +19,8 @@ import { DEPLOY_SCOPE, splitScope } from '../../types/scopes.ts'
 import { readEnvFile } from './env-file.ts'
 import { checkTimerOptions, chooseTimers, type TimerOptions } from './imported-timers.ts'
 import { fetchMachines, type ListedMachine } from './requests.ts'
-import { sendDeployment } from './send-deployment.ts'
 import { errorText, STATE_TEXTS, sandboxLines } from './show.ts'
-import { upload } from './upload.ts'
+import { sendDeployment, upload } from './upload.ts'
 
 interface DeployOptions extends YesOption, TimerOptions {
   readonly name?: string | undefined

@@ -5,8 +5,12 @@ import type { Problem } from '../../platform/http/reply.ts'
 import { DROPPED, KEY_REUSED } from '../../sdk/engine/idempotency.ts'
 import type { Result } from '../../sdk/engine/state-machine.ts'
 import type { CommandKey } from '../../sdk/machine/contract/command-keys.ts'
-import { RESULT_DROPPED, Rejection } from '../../sdk/machine/contract/rejection.ts'
-import { type Failure, failureIn } from '../../sdk/machine/contract/stored-failure.ts'
+import {
+  type Failure,
+  failureIn,
+  RESULT_DROPPED,
+  Rejection,
+} from '../../sdk/machine/contract/rejection.ts'
 import { bugProblem, forVisitor } from '../shared/client-problems.ts'
 import type { PassedRequest } from '../shared/protocol.ts'
 import {

@@ -7,8 +7,11 @@ import {
   TOO_MANY_KEYS,
 } from '../../platform/http/reply.ts'
 import { KEY_REUSED_DETAIL } from '../../sdk/machine/contract/command-keys.ts'
-import { RESULT_DROPPED } from '../../sdk/machine/contract/rejection.ts'
-import { type Failure, STORED_FAILURE_DETAIL } from '../../sdk/machine/contract/stored-failure.ts'
+import {
+  type Failure,
+  RESULT_DROPPED,
+  STORED_FAILURE_DETAIL,
+} from '../../sdk/machine/contract/rejection.ts'
 import { ownProblem } from './client-problems.ts'
 import { refusalWith, type Verdict } from './request-state.ts'
 

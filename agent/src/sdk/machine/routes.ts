@@ -2,8 +2,12 @@
 import type { FieldError } from '../../types/field-errors.ts'
 import { BadValue, quote } from './bad-value.ts'
 import type { Routes } from './contract/api.ts'
-import type { PlainRequest, PlainResponse, PlainRoutes } from './contract/plain-routes.ts'
-import { problemResponse } from './contract/problem-response.ts'
+import {
+  type PlainRequest,
+  type PlainResponse,
+  type PlainRoutes,
+  problemResponse,
+} from './contract/plain-routes.ts'
 import type { Issue } from './definition.ts'
 import { encodeCall, type Operation, type Operations } from './operations.ts'
 

@@ -1,7 +1,7 @@
 /** The rules that the five promises leave open: that a request gets through where it can, and costs no more than it must. */
 
 import { VISITOR_LIMITS } from '../../../src/machines/shared/visitor-limits.ts'
-import { failureIn } from '../../../src/sdk/machine/contract/stored-failure.ts'
+import { failureIn } from '../../../src/sdk/machine/contract/rejection.ts'
 import { check } from '../promises/checker.ts'
 import { AUTHORS_MARK, type FaultKind, type History } from '../promises/history.ts'
 import { stepsOf } from '../promises/plan.ts'

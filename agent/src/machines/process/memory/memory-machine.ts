@@ -25,10 +25,9 @@ import { EffectWatch } from './effect-watch.ts'
 import { Follower } from './follower.ts'
 import { encodeBatch, type KeptSnapshot } from './formats.ts'
 import { watchHeap } from './heap-watch.ts'
-import { LossCheck } from './loss-check.ts'
 import { MemoryState } from './memory-state.ts'
 import type { Replica, State } from './replica.ts'
-import { Trial } from './trial.ts'
+import { LossCheck, Trial } from './trial.ts'
 
 /**
  * The interval at which the state is compared with the last mark: `SHARE` times the duration of the last comparison, within

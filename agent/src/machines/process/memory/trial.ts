@@ -1,9 +1,11 @@
 /** Tries new code on a copy of the state, before anything of it is stored. The errors here are for the operator. */
+
 import { hash, randomBytes } from 'node:crypto'
 import type { Result } from '../../../sdk/engine/state-machine.ts'
 import { insidesOf } from '../../../sdk/machine/contract/plain-routes.ts'
 import { effects } from '../../../sdk/machine/effects.ts'
 import { comparedWithFieldsOf } from '../../../sdk/machine/state.ts'
+import { isShortForm } from '../../../store/engines/attached/short-form.ts'
 import type { Snapshot, TrialOptions } from '../../shared/protocol.ts'
 import type { AgentLink } from '../agent-link.ts'
 import type { Instantiate } from '../instance.ts'
@@ -17,8 +19,9 @@ import {
   type KeptSnapshot,
   type Moment,
 } from './formats.ts'
-import { LossCheck } from './loss-check.ts'
-import { hashOfResults, Replica, repeating } from './replica.ts'
+import { hasRoomForCopy } from './heap-watch.ts'
+import { hashOfResults, Replica, repeating, type State } from './replica.ts'
+import { MapFields } from './snapshot-loss.ts'
 import { effectWarnings, shapeWarnings } from './warnings.ts'
 
 /** `snapshot` and `restore` are tested after the first sample, after the first two, and so on, up to this number. */
@@ -252,4 +255,45 @@ function textOf(result: Result): string {
     .toString()
     .trim()
   return text === '' ? 'nothing' : text.slice(0, SHOWN_CHARS)
+}
+
+/**
+ * The fields of a `Map` are no loss if they come back: they may be constants, or the state machine's `snapshot` may store them itself.
+ * So a snapshot that has met such fields is restored into a new instance, whose Maps must then have the same fields.
+ */
+
+export class LossCheck {
+  readonly #instantiate: Instantiate
+  /** The last fields that were checked. */
+  #checked = { digest: '', areKept: false }
+
+  constructor(instantiate: Instantiate) {
+    this.#instantiate = instantiate
+  }
+
+  /** The replica's snapshot, without a `loss` that a restore disproves. @throws PartFailed */
+  async snapshotOf(replica: Replica): Promise<State> {
+    const state = replica.snapshot()
+    // A short form never brings such fields back.
+    if (!(state.loss instanceof MapFields) || isShortForm(replica.instance.machine)) return state
+    const { digest } = state.loss
+    if (digest !== this.#checked.digest) {
+      if (!hasRoomForCopy()) return state
+      const restored = await this.#digestOfCopy(replica, state).catch(() => null)
+      this.#checked = { digest, areKept: restored === digest }
+    }
+    return this.#checked.areKept ? { ...state, loss: null } : state
+  }
+
+  async #digestOfCopy(replica: Replica, state: State): Promise<string | null> {
+    const { taken, encoded } = replica.keep(state)
+    const copy = new Replica(await mutedUntil(this.#instantiate))
+    try {
+      copy.restore({ ...taken, id: replica.origin, timeMs: replica.timeMs }, encoded)
+      const { loss } = copy.snapshot()
+      return loss instanceof MapFields ? loss.digest : null
+    } finally {
+      copy.instance.dispose()
+    }
+  }
 }

@@ -18,7 +18,7 @@
  */
 import { createHash, hash } from 'node:crypto'
 import type { Idempotency } from '../../engine/state-machine.ts'
-import { type Failure, storedCodeOf } from './stored-failure.ts'
+import { type Failure, storedCodeOf } from './rejection.ts'
 
 /** A database stores only this many bytes of a hash. */
 export const REQUEST_HASH_BYTES = 16

@@ -4,8 +4,12 @@
  */
 import { checkNumber, type JsonLoss, jsonLoss, lossText } from '../../../lib/pure/json-loss.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
-import type { PlainRequest, PlainResponse, PlainRoutes } from './plain-routes.ts'
-import { problemResponse } from './problem-response.ts'
+import {
+  type PlainRequest,
+  type PlainResponse,
+  type PlainRoutes,
+  problemResponse,
+} from './plain-routes.ts'
 
 const NOTHING: Uint8Array = new Uint8Array(0)
 const ESCAPES = /(?:%[\da-f]{2})+/gi

@@ -3,6 +3,7 @@
  * than all else in a command. This is no interface for authors. But a deployed bundle has its own copy of `defineMachine`,
  * and is stored, so this interface never changes.
  */
+import type { FieldError } from '../../../types/field-errors.ts'
 import type { Caller, ForVisitors } from './caller.ts'
 
 /** The property of a state machine that has its `PlainRoutes`. */
@@ -85,4 +86,17 @@ export interface HasInsides {
 /** Returns null for any other kind of state machine, and for a bundle of 1.5.0. */
 export function insidesOf(machine: object): Insides | null {
   return (machine as HasInsides)[INSIDES]?.() ?? null
+}
+
+const TITLES = { 400: 'Bad Request', 404: 'Not Found', 405: 'Method Not Allowed' }
+
+/** Builds the same response as the store's `problemReply`, which a deployed bundle cannot import. */
+export function problemResponse(
+  status: keyof typeof TITLES,
+  fields: { code: string; detail: string; errors?: readonly FieldError[] | undefined },
+): PlainResponse {
+  const title = TITLES[status]
+  const body = { type: 'about:blank', title, status, ...fields, leader: null, retryable: false }
+  const headers = { 'Content-Type': 'application/problem+json' }
+  return { status, headers, body: `${JSON.stringify(body)}\n` }
 }

@@ -3,8 +3,7 @@ import type Driver from 'better-sqlite3'
 import { type OwnFunction, VARARGS } from './own-functions.ts'
 import type { Session } from './session.ts'
 import { checkSql, notAllowed, soleKeyword } from './sql-rules.ts'
-import { Statement } from './statement.ts'
-import { fromSql, toSql } from './values.ts'
+import { fromSql, Statement, toSql } from './statement.ts'
 
 type Callback = (...values: unknown[]) => unknown
 

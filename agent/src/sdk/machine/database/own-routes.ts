@@ -8,10 +8,10 @@ import { completeDefaultErrorHandler } from '../contract/error-responses.ts'
 import type { ExecutionContext } from '../contract/execution-context.ts'
 import { Rejection } from '../contract/rejection.ts'
 import { badDefinition, type Operations } from '../operations.ts'
+import { DECIDING_HEADERS, isRead } from './assets.ts'
 import type { AnyDatabaseDefinition } from './checks.ts'
 import type { HonoContext } from './definition.ts'
 import { type Channel, InnerCalls } from './inner-calls.ts'
-import { DECIDING_HEADERS, isRead } from './navigation.ts'
 
 /** One request, as its host knows it. */
 export interface RouteCall extends Channel {

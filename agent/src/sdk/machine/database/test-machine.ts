@@ -11,8 +11,14 @@ import type { Idempotency, Result } from '../../engine/state-machine.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
 import { CommandKeys, KEY_REUSED_DETAIL } from '../contract/command-keys.ts'
 import { executionContext } from '../contract/execution-context.ts'
-import { RESULT_DROPPED, Rejection, rejectionOfCredentials } from '../contract/rejection.ts'
-import { type Failure, failureIn, STORED_FAILURE_DETAIL } from '../contract/stored-failure.ts'
+import {
+  type Failure,
+  failureIn,
+  RESULT_DROPPED,
+  Rejection,
+  rejectionOfCredentials,
+  STORED_FAILURE_DETAIL,
+} from '../contract/rejection.ts'
 import { UrlToken } from '../contract/url-token.ts'
 import { type TestInput, TestWatchers } from '../test-watch.ts'
 import { listAssets } from './asset-files.ts'

@@ -1,7 +1,12 @@
 import type Database from 'better-sqlite3'
 import { codeOf } from '../../../lib/os/files.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
-import { changesSchema, type Token, tokenize } from '../../../lib/pure/sql-tokenizer.ts'
+import {
+  changesSchema,
+  type Token,
+  type Tokens,
+  tokenize,
+} from '../../../lib/pure/sql-tokenizer.ts'
 import type { LogPosition } from '../../../raft/types.ts'
 import { QueryFailed, type Result } from '../../../sdk/engine/state-machine.ts'
 import type { PlugInAnswer } from '../../../sdk/machine/contract/api.ts'
@@ -164,9 +169,7 @@ class SqlExecutor {
       throw new SqlRejection('TOO_COSTLY', `views expand to over ${EXPANDED_TOKENS_MAX} tokens`)
     }
     const statement = this.#db.prepare<unknown[], SqliteValue[]>(sql)
-    // For SQLite, DROP TRIGGER IF EXISTS is a read if there is nothing to do.
-    if (statement.readonly && !(command.isGuarded && changesSchema(tokens)))
-      throw new SqlRejection('STATEMENT_NOT_ALLOWED', WRITES_NOTHING)
+    requireWrite(statement.readonly, tokens, command)
     const bound = toBoundValues(params)
     if (!Array.isArray(bound)) throw new SqlRejection('BAD_STATEMENT', bound.problem)
     if (!command.isDecided) this.#requireAffordable(expanded, sql, bound)
@@ -199,6 +202,12 @@ class SqlExecutor {
     if (this.#rowsLeft >= 0) return
     throw new SqlRejection('TOO_COSTLY', `estimated cost exceeds ${ROWS_VISITED_MAX} rows`)
   }
+}
+
+/** For SQLite, DROP TRIGGER IF EXISTS is a read if there is nothing to do. @throws SqlRejection */
+function requireWrite(isRead: boolean, tokens: Tokens, { isGuarded }: LoggedCommand): void {
+  if (isRead && !(isGuarded && changesSchema(tokens)))
+    throw new SqlRejection('STATEMENT_NOT_ALLOWED', WRITES_NOTHING)
 }
 
 /** A command that violates a foreign key is rejected, so `PRAGMA foreign_key_check` has no rows. */

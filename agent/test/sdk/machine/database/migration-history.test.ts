@@ -5,8 +5,8 @@ import t from 'tap'
 import { packedBundle } from '../../../../src/machines/cli/bundle.ts'
 import { fingerprintOf, legacyHashOf } from '../../../../src/sdk/machine/database/fingerprint.ts'
 import { DatabaseMachine } from '../../../../src/sdk/machine/database/machine.ts'
-import { isHistoryDifference } from '../../../../src/sdk/machine/database/migration-comparison.ts'
 import { readMigrations } from '../../../../src/sdk/machine/database/migration-files.ts'
+import { isHistoryDifference } from '../../../../src/sdk/machine/database/migration-history.ts'
 
 const root = t.testdir()
 /** Leaves the history as a stored database may have it: with only the legacy hashes. */
