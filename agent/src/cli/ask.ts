@@ -70,14 +70,30 @@ export async function askLine({ stdin, stderr }: Context, question: string): Pro
   return value.trim()
 }
 
-/** One line of standard input. A terminal gets the prompt, and does not show what is typed. Empty if there is none. */
-export async function readSecretLine({ stdin, stderr }: Context, prompt: string): Promise<string> {
+/** One line of standard input for each prompt, up to an empty one. A terminal gets the prompts, and does not show what is typed. */
+export async function readSecretLines(
+  { stdin, stderr }: Context,
+  prompts: readonly string[],
+): Promise<string[]> {
+  if (prompts.length === 0) return []
   const terminal = stdin.isTTY === true
   // Without an output, readline does not echo.
-  const lines = createInterface({ input: stdin, terminal })
-  if (terminal) stderr.write(prompt)
-  const { value = '' } = await lines[Symbol.asyncIterator]().next()
-  lines.close()
-  if (terminal) stderr.write('\n')
-  return value.trim()
+  const reader = createInterface({ input: stdin, terminal, historySize: 0 })
+  const input = reader[Symbol.asyncIterator]()
+  const lines: string[] = []
+  for (const prompt of prompts) {
+    if (terminal) stderr.write(prompt)
+    const { value = '' } = await input.next()
+    if (terminal) stderr.write('\n')
+    if (value === '') break
+    lines.push(value)
+  }
+  reader.close()
+  return lines
+}
+
+/** One secret, without white space around it. Empty if there is none. */
+export async function readSecretLine(context: Context, prompt: string): Promise<string> {
+  const [line = ''] = await readSecretLines(context, [prompt])
+  return line.trim()
 }

@@ -12,7 +12,9 @@
  *
  * Warnings concern new input only. A stored rule is never left out for one.
  */
+
 import { z } from 'zod'
+import { firstLines } from '../lib/pure/format.ts'
 import type { Json } from '../lib/pure/json-type.ts'
 
 export const STRICT_PATH = '/v1/strict'
@@ -28,8 +30,7 @@ export const strictSetting = z
 export type StrictSetting = Json<typeof strictSetting>
 
 export function firstWarnings(warnings: readonly string[]): string[] {
-  const more = warnings.length - WARNINGS_MAX
-  return more > 0 ? [...warnings.slice(0, WARNINGS_MAX), `and ${more} more`] : [...warnings]
+  return firstLines(warnings, WARNINGS_MAX)
 }
 
 /** @param override what accepts the input all the same, such as `--allow-removal` */

@@ -1,7 +1,8 @@
 /** A change that goes out in stages: how far it is, what its traffic says, and how it has ended. */
+
 import type { JSX } from 'preact'
+import { namesText } from '../../src/lib/pure/format.ts'
 import type { Figures, Rollout, RolloutList } from '../../src/sites/model/stages/api-types.ts'
-import { gatewaysText } from '../../src/sites/model/stages/words.ts'
 import { postJson } from '../lib/api.ts'
 import type { Tone } from '../lib/condition.ts'
 import {
@@ -142,7 +143,7 @@ function RolloutCard({
         <p class={state === 'withdrawn' ? 'bad toned' : undefined}>{capitalize(note)}</p>
         {state !== 'completed' && rollout.gateways.length > 0 && (
           <small>
-            {endedAt === null ? 'It has reached' : 'It had reached'} {gatewaysText(rollout)}.
+            {endedAt === null ? 'It has reached' : 'It had reached'} {namesText(rollout.gateways)}.
             {endedAt === null &&
               compared.length > 0 &&
               ` The figures are of ${compared.length > 3 ? `${compared.length} sites and pools` : compared.join(', ')}.`}
@@ -239,7 +240,7 @@ function askToAbort(rollout: Rollout): void {
       run={run}
     >
       <p>
-        This change is withdrawn from {gatewaysText(rollout)}: {summary}
+        This change is withdrawn from {namesText(rollout.gateways)}: {summary}
       </p>
     </Confirm>,
   )

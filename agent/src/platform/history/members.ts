@@ -51,7 +51,7 @@ export function noteMemberChange(
   for (const operations of [[initialMembers], origins]) commit(node, operations).catch(() => false)
 }
 
-/** Returns the members as the history records them. Raft's role `edge` is a read replica. */
+/** Returns the members as the history records them. Raft's role `edge` is a replica. */
 export function knownMembersOf(members: readonly MemberStatus[]): KnownMembers {
   return Object.fromEntries(
     members.map(({ id, role, raftBind }) => [

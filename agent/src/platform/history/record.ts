@@ -145,18 +145,12 @@ export async function commitChange(
     const extendedLane = { ...lane, next: lane.next + 1, bytes: lane.bytes + bytes }
     const numbered = { number: changeNumber, time: new Date(timeMs).toISOString(), ...change }
 
+    const extendedHead = { ...head, last: changeNumber, timeMs, [laneName]: extendedLane }
+    const entry = ENTRIES.set(`${laneName}/${lane.next}`, { change: numbered, parts, bytes })
+    const records = [...partOperations, entry, HEAD.set('', extendedHead, { ifIndex: index })]
     const outcome = await execute(node, {
       kind: 'transaction',
-      operations: [
-        ...operations,
-        ...partOperations,
-        ENTRIES.set(`${laneName}/${lane.next}`, { change: numbered, parts, bytes }),
-        HEAD.set(
-          '',
-          { ...head, last: changeNumber, timeMs, [laneName]: extendedLane },
-          { ifIndex: index },
-        ),
-      ],
+      operations: [...operations, ...records],
     })
     // The outcome `rows` means that the transaction has succeeded.
     if (outcome.kind === 'rows') return changeNumber

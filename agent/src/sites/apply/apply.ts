@@ -82,11 +82,8 @@ export async function applyFile(
       printNotes(context, plan.notes)
       const findings = await checkOffline(context, plan, findingFormatter(parsedFile))
       const checkedEntries = entries.map(({ section, id }) => ({ kind: section.kind.name, id }))
-      return printResult(
-        context,
-        { valid: true, entries: checkedEntries, findings },
-        `${label} is valid: ${entryTotalsText(entries)}`,
-      )
+      const text = `${label} is valid: ${entryTotalsText(entries)}`
+      return printResult(context, { valid: true, entries: checkedEntries, findings }, text)
     }
   }
 
@@ -113,11 +110,8 @@ export async function applyFile(
     refuseMistakes(context, parsedFile, await checkTlsOnLeader(context, plan, entries, false))
   const guards = { ...applyGuardSettings(context, options), describe: findingFormatter(parsedFile) }
   const findings = await writePlan(context, parsedFile, plan, guards)
-  await reportApplyResult(
-    context,
-    { name: parsedFile.owner.name, plan, difference, notes, findings },
-    options.wait,
-  )
+  const { name } = parsedFile.owner
+  await reportApplyResult(context, { name, plan, difference, notes, findings }, options.wait)
 }
 
 async function readFile(
@@ -232,11 +226,7 @@ function printNotes({ json, stderr }: Context, notes: readonly string[]): void {
  */
 function namingAdvice({ owner, label }: ParsedFile, { owned, changes }: Plan): string[] {
   if (owned > 0 || changes.length === 0 || owner.name !== owner.place) return []
-  return owner.name === null
-    ? [
-        `${label} has no "name:", so it owns nothing: entries that you later delete from it stay in the cluster`,
-      ]
-    : [
-        `the file is known as ${owner.name}. To apply it from another host or path too, give it a line "name: …" and apply it here once more`,
-      ]
+  const unowned = `${label} has no "name:", so it owns nothing: entries that you later delete from it stay in the cluster`
+  const placed = `the file is known as ${owner.name}. To apply it from another host or path too, give it a line "name: …" and apply it here once more`
+  return [owner.name === null ? unowned : placed]
 }

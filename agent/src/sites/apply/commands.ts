@@ -81,11 +81,8 @@ async function printExport(context: Context, selection: Selection): Promise<void
       `no file named ${selection.name} owns anything${owners.length > 0 ? `; the files that own entries are: ${owners.join(', ')}` : ''}`,
     )
 
-  const { document, notes } = buildExport(
-    fileSections(ruleKinds),
-    indexRulesByKind(rules),
-    selection,
-  )
+  const stored = indexRulesByKind(rules)
+  const { document, notes } = buildExport(fileSections(ruleKinds), stored, selection)
   const schema = join(PACKAGE_ROOT, SCHEMA_FILE)
   stdout.write(
     json

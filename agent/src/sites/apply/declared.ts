@@ -23,10 +23,8 @@ export function declaredForm(
   { id, rule }: StoredEntry,
   stored: RulesByKind,
 ): RuleFields {
-  return declaredFields(
-    section,
-    section.kind.name === 'site' ? storedSiteToSpec(id, rule, stored) : rule,
-  )
+  const fields = section.kind.name === 'site' ? storedSiteToSpec(id, rule, stored) : rule
+  return declaredFields(section, fields)
 }
 
 /** The fields of a site that are printed first, because they matter most to a reader. */
@@ -38,7 +36,7 @@ const FIRST_FIELDS = ['aliases', 'to', 'backup', 'check', 'pool', 'redirect', 'd
  */
 export function declaredFields({ kind, shape }: Section, rule: RuleFields): RuleFields {
   const { servers, maintenance, ...rest } = withoutDefaults(rule, shape) as RuleFields
-  if (kind.name === 'pool') return { servers: (servers as Server[]).map(backendForm), ...rest }
+  if (kind.name === 'pool') return { servers: (servers as Backend[]).map(backendForm), ...rest }
 
   // `maintenance.on` is shown only if it is true, and `maintenance` only if it is not empty.
   const { on, ...maintenanceOptions } = (maintenance ?? {}) as { readonly on?: boolean }
@@ -52,14 +50,14 @@ export function declaredFields({ kind, shape }: Section, rule: RuleFields): Rule
 }
 
 /** A backend of a pool. */
-export interface Server {
+export interface Backend {
   readonly address: string
   readonly weight?: number
   readonly state?: string
 }
 
 /** Returns a backend as `ADDRESS` or `ADDRESS*WEIGHT`, or as an object if it has further fields. */
-function backendForm({ address, weight, state, ...rest }: Server): unknown {
+function backendForm({ address, weight, state, ...rest }: Backend): unknown {
   const word = weight === undefined ? address : `${address}*${weight}`
   return Object.keys(rest).length === 0 ? word : { address: word, ...rest }
 }
@@ -88,13 +86,8 @@ function withoutDefaults(value: unknown, shape: Shape): unknown {
  * into maintenance, does not count as an edit. A site's `defaults` are left out too, because the
  * stored digests of earlier releases lack them.
  */
-export function declaredDigest({
-  off,
-  dryRun,
-  maintenance,
-  defaults,
-  ...rest
-}: RuleFields): string {
+export function declaredDigest(fields: RuleFields): string {
+  const { off, dryRun, maintenance, defaults, ...rest } = fields
   return hash('sha256', canonicalJson(rest), 'base64url').slice(0, 12)
 }
 

@@ -10,12 +10,13 @@
  */
 
 import { countOf } from '../../lib/pure/format.ts'
+import { groupBy } from '../../lib/pure/group-by.ts'
 import type { RulesByKind } from '../changes/plan/snapshot.ts'
 import type { RuleFields } from '../model/rules/api-types.ts'
 import { matcherKeys } from '../model/sites/command-words.ts'
 import { pathKey, poolsOf } from '../model/sites/parts.ts'
 import type { SiteSpec } from '../model/sites/site.ts'
-import { byOrder, declaredForm, type Server } from './declared.ts'
+import { type Backend, byOrder, declaredForm } from './declared.ts'
 import type { Plan, Step } from './plan.ts'
 import { entryTitle } from './wanted.ts'
 
@@ -44,11 +45,8 @@ export function describeDifference(plan: Plan): Difference[] {
   return plan.steps.flatMap(step => {
     const { section, id, action, wasEdited } = step
     if (action === 'none') return []
-    const parts = fieldChanges(
-      fieldTextsOf(step, plan.before),
-      fieldTextsOf(step, plan.after),
-      action,
-    )
+    const before = fieldTextsOf(step, plan.before)
+    const parts = fieldChanges(before, fieldTextsOf(step, plan.after), action)
     if (moved.has(step)) parts.push('moved in the order of rules')
     // Nothing visible has changed: the rule only gets a new `order` number, to make room for a new
     // rule. So it gets no line.
@@ -66,16 +64,11 @@ function movedSteps({ steps, before }: Plan): Set<Step> {
   const staying = steps.filter(
     ({ section, action }) => section.isOrdered && action !== 'add' && action !== 'remove',
   )
-  const sections = [...new Set(staying.map(({ section }) => section))]
-  return new Set(
-    sections.flatMap(section => {
-      const newOrder = staying.filter(step => step.section === section)
-      const oldOrder = newOrder
-        .flatMap(({ id }) => before(section.kind.name).get(id) ?? [])
-        .sort(byOrder)
-      return newOrder.filter(({ id }, position) => oldOrder[position]?.id !== id)
-    }),
-  )
+  const moved = [...groupBy(staying, ({ section }) => section)].flatMap(([{ kind }, newOrder]) => {
+    const oldOrder = newOrder.flatMap(({ id }) => before(kind.name).get(id) ?? []).sort(byOrder)
+    return newOrder.filter(({ id }, position) => oldOrder[position]?.id !== id)
+  })
+  return new Set(moved)
 }
 
 /** Returns a phrase for each field that differs, such as `tls off → internal`. */
@@ -148,7 +141,7 @@ function itemText(item: unknown): string {
 
 /** Returns a pool's backends whose state is not `up`, each as `ADDRESS (STATE)`. */
 function backendsOutOfService({ servers }: RuleFields): string[] {
-  return (servers as Server[]).flatMap(({ address, state }) =>
+  return (servers as Backend[]).flatMap(({ address, state }) =>
     state === 'up' ? [] : `${address} (${state})`,
   )
 }

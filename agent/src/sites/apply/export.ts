@@ -66,12 +66,8 @@ export function buildExport(
       .filter(entry => kind !== 'purge' && (isChosen(entry) || belongsToChosenSite(entry)))
       .filter(({ id }) => kind !== 'pool' || !inlinedPools.has(id))
     const kept = chosen.filter(({ rule }) => all || !isTransient(kind, rule))
-    return {
-      section,
-      kind,
-      kept: kept.sort(section.isOrdered ? byOrder : (a, b) => (a.id < b.id ? -1 : 1)),
-      omittedCount: chosen.length - kept.length,
-    }
+    kept.sort(section.isOrdered ? byOrder : (a, b) => (a.id < b.id ? -1 : 1))
+    return { section, kind, kept, omittedCount: chosen.length - kept.length }
   })
 
   // Sites, pools and a few other sections stand at the top level, and the rest below `rules:`.
@@ -83,10 +79,8 @@ export function buildExport(
         const shape = isTop ? { ...section.shape, short: '' } : section.shape
         const formFor = ({ id, rule }: StoredEntry) =>
           declaredFields(section, (kind === 'site' && sites.get(id)?.spec) || rule)
-        return [
-          section.topKey ?? kind,
-          sectionForm(kept.map(entry => [entry.id, shortened(formFor(entry), shape)])),
-        ]
+        const entries = kept.map(entry => [entry.id, shortened(formFor(entry), shape)] as const)
+        return [section.topKey ?? kind, sectionForm(entries)]
       })
 
   const rules = sectionsAt(false)
@@ -113,10 +107,8 @@ export function exportText(
   kinds: readonly RuleKind[],
   rules: Parameters<typeof indexRulesByKind>[0],
 ): Promise<string> {
-  return formatYaml(
-    buildExport(fileSections(kinds), indexRulesByKind(rules), {}).document,
-    basename(SCHEMA_FILE),
-  )
+  const { document } = buildExport(fileSections(kinds), indexRulesByKind(rules), {})
+  return formatYaml(document, basename(SCHEMA_FILE))
 }
 
 /**

@@ -177,8 +177,8 @@ function withUpgradeAdvice(_: Service, { api }: Request<ApplyRequest>, reply: Re
   return uncachedJson(api, { ...answer, mistakes })
 }
 
-function tooMany(what: string): Refusal {
-  return refuse(413, 'TOO_LARGE', `${what}; run "raft-nginx apply"`)
+function tooMany(what: string, command = 'apply'): Refusal {
+  return refuse(413, 'TOO_LARGE', `${what}; run "raft-nginx ${command}"`)
 }
 
 async function applyFile(
@@ -368,24 +368,17 @@ async function exportAll({ rules: book }: Service) {
 
   const current = await book.current()
   const sections = fileSections(book.kinds)
-  const rules: (StoredEntry & { kind: string })[] = []
+  const rules: StoredEntry[] = []
   let omittedCount = 0
   for (const { kind } of sections.filter(section => section.kind.name !== 'purge')) {
     for (const [id, { rule, index }] of current.stored(kind)) {
-      // A transient rule is an imported or temporary address.
-      if (isTransient(kind.name, rule as RuleFields)) omittedCount++
-      else if (rules.push({ kind: kind.name, id, rule: { ...rule }, index }) > EXPORTED_MAX)
-        return refuse(
-          413,
-          'TOO_LARGE',
-          `there are more than ${EXPORTED_MAX} sites, pools and rules; run "raft-nginx export"`,
-        )
+      const entry = { kind: kind.name, id, rule: { ...rule }, index }
+      if (isTransient(kind.name, entry.rule)) omittedCount++
+      else if (rules.push(entry) > EXPORTED_MAX)
+        return tooMany(`there are more than ${EXPORTED_MAX} sites, pools and rules`, 'export')
     }
   }
-
-  const notes =
-    omittedCount > 0
-      ? [`left out: ${omittedCount} addresses that came from an import or will expire`]
-      : []
+  const note = `left out: ${omittedCount} addresses that came from an import or will expire`
+  const notes = omittedCount > 0 ? [note] : []
   return { text: await inJobThread<(all: typeof rules) => string>('exportText', rules), notes }
 }

@@ -29,6 +29,7 @@ import { TLS_PATH, TLS_SITES_MAX, type TlsCheckRequest, type TlsFaults } from '.
 import type { Entry } from './file/entries.ts'
 import type { Mistake } from './file/tree.ts'
 import type { Plan } from './plan.ts'
+import { entryKey } from './wanted.ts'
 
 export interface RemovalOptions extends GuardOptions {
   readonly allowRemoval?: boolean
@@ -147,10 +148,7 @@ export function applyGuardSettings(context: Context, options: RemovalOptions): G
     [SOME_BACKENDS_DOWN]: 'refuse',
     ...(options.allowRemoval && { [TRAFFIC_DROPPED]: 'warn' }),
   })
-  return {
-    ...choice,
-    forLocalPreview: [...(choice.forLocalPreview ?? []), offlineSiteGuard()],
-  }
+  return { ...choice, forLocalPreview: [...(choice.forLocalPreview ?? []), offlineSiteGuard()] }
 }
 
 /**
@@ -195,19 +193,12 @@ export async function checkTlsOnLeader(
   const sites = tlsSites(plan)
   const mistakes: Mistake[] = []
   for (let start = 0; start < sites.length; start += TLS_SITES_MAX) {
-    const request = jsonRequest('POST', TLS_PATH, {
-      sites: sites.slice(start, start + TLS_SITES_MAX),
-      preview,
-    })
-    const { faults } = parseBody<TlsFaults>(
-      await client.with({ mayWrite: true }).expect({ ...request, repeatable: true }),
-    )
+    const body = { sites: sites.slice(start, start + TLS_SITES_MAX), preview }
+    const request = { ...jsonRequest('POST', TLS_PATH, body), repeatable: true }
+    const { faults } = parseBody<TlsFaults>(await client.with({ mayWrite: true }).expect(request))
     for (const { name, fault, field = 'tls' } of faults) {
-      const entry = entries.find(({ section, id }) => section.kind.name === 'site' && id === name)
-      mistakes.push({
-        line: entry?.lineOf(field) ?? 1,
-        text: `site ${name}: ${fault}`,
-      })
+      const entry = entries.find(each => entryKey(each) === `site/${name}`)
+      mistakes.push({ line: entry?.lineOf(field) ?? 1, text: `site ${name}: ${fault}` })
     }
   }
   return mistakes

@@ -11,6 +11,7 @@
 import { hash } from 'node:crypto'
 import { realpathSync, statSync } from 'node:fs'
 import { hostname } from 'node:os'
+import { groupBy } from '../../lib/pure/group-by.ts'
 import type { RulesByKind } from '../changes/plan/snapshot.ts'
 import type { RuleFields } from '../model/rules/api-types.ts'
 import type { SiteSpec } from '../model/sites/site.ts'
@@ -108,7 +109,7 @@ export function changedOwnerMarks(
 ): Map<string, OwnerMark> {
   const { owner, takesOver, changed, before, after } = input
   const marks = new Map<string, OwnerMark>()
-  const titlesByOtherFile = new Map<string, string[]>()
+  const shared: { file: string; title: string }[] = []
   for (const entry of entries) {
     const old = before(entry.section.kind.name).get(entry.id)?.rule.applied
     if (old === undefined || takesOver || isSameOwner(owner, old.file)) {
@@ -117,19 +118,15 @@ export function changedOwnerMarks(
     } else if (changed.has(entry)) {
       const text = `${entryTitle(entry)} belongs to the file ${JSON.stringify(old.file)}. If this is that file, add --name with that name; to move the entry here, add --take-over`
       messages.mistakes.push({ line: entry.lineOf(''), text })
-    } else {
-      const titles = titlesByOtherFile.get(old.file) ?? []
-      titles.push(entryTitle(entry))
-      titlesByOtherFile.set(old.file, titles)
-    }
+    } else shared.push({ file: old.file, title: entryTitle(entry) })
   }
-  messages.notes.push(...[...titlesByOtherFile].map(sharedNote))
+  for (const [file, [first, ...more]] of groupBy(shared, each => each.file)) {
+    const verb = more.length === 0 ? 'belongs' : `and ${more.length} more belong`
+    messages.notes.push(
+      `${first?.title} ${verb} to the file ${JSON.stringify(file)}, which may remove them; --take-over moves them here`,
+    )
+  }
   return marks
-}
-
-function sharedNote([file, [first, ...more]]: [string, string[]]): string {
-  const subject = more.length === 0 ? `${first} belongs` : `${first} and ${more.length} more belong`
-  return `${subject} to the file ${JSON.stringify(file)}, which may remove them; --take-over moves them here`
 }
 
 /**
@@ -144,8 +141,6 @@ function ownerMark({ section, id, given }: Entry, { name }: Owner, after: RulesB
 
   // A suffix of the digest records that the file itself has put the site into maintenance.
   const maintenanceSuffix = (given as SiteSpec).maintenance?.on ? MAINTENANCE_BY_FILE_SUFFIX : ''
-  return {
-    file: name,
-    digest: declaredDigest(declaredForm(section, stored, after)) + maintenanceSuffix,
-  }
+  const digest = declaredDigest(declaredForm(section, stored, after))
+  return { file: name, digest: digest + maintenanceSuffix }
 }

@@ -1,6 +1,6 @@
 /**
  * Plans a declarative file in a worker thread, for `POST /v1/apply` (feature.ts). Planning a
- * large file takes seconds. In the fleet's main thread, that would delay bans and health checks.
+ * large file takes seconds. In the site manager's main thread, that would delay bans and health checks.
  *
  * The thread gets the request as its `workerData`. It sends the names of the file's entries,
  * receives the stored rules, and then sends the plan.

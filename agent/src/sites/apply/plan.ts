@@ -205,10 +205,8 @@ function hasExpired(entry: Entry, nowMs: number, { notes }: PlanMessages): boole
 /** Returns the ids of the pools that sites, canaries or registered backends use. */
 function usedPools(stored: RulesByKind): Set<string> {
   const ofSites = [...stored('site').values()].flatMap(({ rule }) => poolsOf(rule))
-  const ofCanaries = [...stored('canary').values()].flatMap(({ id, rule: { to } }) => [
-    id,
-    String(to),
-  ])
+  const canaries = [...stored('canary').values()]
+  const ofCanaries = canaries.flatMap(({ id, rule: { to } }) => [id, String(to)])
   return new Set([...ofSites, ...ofCanaries, ...stored('registered').keys()])
 }
 
@@ -299,13 +297,9 @@ function faultsToMistakes(
   // These entries have produced no rule, because of a mistake that is already reported. If another
   // entry uses the pool of such a failed entry, the missing pool is not reported as a second
   // mistake.
-  const failedEntries = new Set(
-    entries
-      .filter(
-        entry => !wanted.has(entryKey(entry)) || !after(entry.section.kind.name).has(entry.id),
-      )
-      .map(entryKey),
-  )
+  const hasFailed = (entry: Entry): boolean =>
+    !wanted.has(entryKey(entry)) || !after(entry.section.kind.name).has(entry.id)
+  const failedEntries = new Set(entries.filter(hasFailed).map(entryKey))
 
   const poolProblem = (pool: string): string | null => {
     // A pool that exists counts as missing only if it is switched off.

@@ -13,12 +13,13 @@ import type { Context } from '../../cli/context.ts'
 import { countOf, firstLines, LINES_MAX } from '../../lib/pure/format.ts'
 import type { Finding } from '../../types/rules/guards.ts'
 import { confirmChanges } from '../changes/cli/confirm.ts'
-import { reportAndConfirm } from '../changes/cli/wait.ts'
+import { printWarnings, reportAndConfirm } from '../changes/cli/wait.ts'
 import type { SiteStatus } from '../model/sites/api-types.ts'
 import { areAllOff, namesBehind, siteVerdict } from '../model/sites/gateways.ts'
 import { poolsOf } from '../model/sites/parts.ts'
 import { probe, SiteRequests } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
+import { upAddresses } from '../pools/guards.ts'
 import {
   awaitRemoval,
   awaitSites,
@@ -58,14 +59,15 @@ export async function reportApplyResult(
   outcome: ApplyOutcome,
   waitMs: number | undefined,
 ): Promise<void> {
-  const { name, plan, difference, notes, findings } = outcome
-  const changed = new Set(difference.filter(({ kind }) => kind === 'site').map(({ id }) => id))
+  const { name: file, plan, difference: changes, notes, findings } = outcome
+  const { adopted } = plan
+  const changed = new Set(changes.filter(({ kind }) => kind === 'site').map(({ id }) => id))
   const sites = context.preview ? [] : await siteStatuses(context, plan, changed, waitMs)
   const shown = sites.filter(site => changed.has(site.name))
-  const unchanged = plan.steps.length - difference.length
+  const unchanged = plan.steps.length - changes.length
 
   const done = (['add', 'change', 'remove'] as const).flatMap(action => {
-    const count = difference.filter(item => item.action === action).length
+    const count = changes.filter(item => item.action === action).length
     return count > 0 ? `${did(context, action)} ${count}` : []
   })
   // `siteStatusLines` gives a site's status, with lines for its backends, certificate and gateways.
@@ -84,36 +86,22 @@ export async function reportApplyResult(
   const excused = sitesOnOfflineEdges(sites, changed)
   const warnings = excused.map(offlineEdgesWarning)
   const owns = context.preview ? 'would own' : 'now owns'
-  // `adopted` counts the entries that existed before, and that the file owns from now on.
-  const remarks = [
-    ...firstLines(warnings).map(line => `warning: ${line}`),
-    ...(plan.adopted > 0
-      ? [
-          `note: the file ${owns} ${plan.adopted} that existed before, and removes any that you later delete from it`,
-        ]
-      : []),
-  ]
-  if (!context.json) for (const line of remarks) context.stderr.write(`${line}\n`)
+  if (!context.json) printWarnings(context, firstLines(warnings))
+  if (!context.json && adopted > 0)
+    context.stderr.write(
+      `note: the file ${owns} ${adopted} that existed before, and removes any that you later delete from it\n`,
+    )
 
-  const json = {
-    file: name,
-    changes: difference,
-    unchanged,
-    adopted: plan.adopted,
-    notes,
-    warnings,
-    findings,
-    sites,
-  }
+  const json = { file, changes, unchanged, adopted, notes, warnings, findings, sites }
   if (context.preview) return reportChange(context, { summary, json })
   await reportAndConfirm(context, { summary, json }, async countingContext => {
     requireActive(sites.filter(site => !excused.includes(site)))
     const before = plan.before('site')
     const after = plan.after('site')
-    await awaitTlsPorts(
-      countingContext,
-      [...changed].map(name => [before.get(name)?.rule, after.get(name)?.rule]),
+    const versions = [...changed].map(
+      name => [before.get(name)?.rule, after.get(name)?.rule] as const,
     )
+    await awaitTlsPorts(countingContext, versions)
     await confirmRest(countingContext, outcome)
   })
 }
@@ -181,11 +169,9 @@ async function siteStatuses(
   const requests = new SiteRequests(toRuleView(after))
   const probing = [...pools].map(async name => {
     const pool = (after('pool').get(name)?.rule ?? { servers: [] }) as Pool
-    const { servers, check, group } = requests.poolWithSiteRequest(name, pool)
+    const { check, group } = requests.poolWithSiteRequest(name, pool)
     // Unix sockets are not probed, because each gateway has its own.
-    const up = servers.flatMap(({ address, state }) =>
-      state === 'up' && !address.startsWith('unix:') ? address : [],
-    )
+    const up = upAddresses(pool).filter(address => !address.startsWith('unix:'))
     return [name, await probe(context, up, { check, group }).catch(() => [])] as const
   })
   const [sites, results] = await Promise.all([

@@ -7,14 +7,16 @@
  * defaults. `fields` is null if the entry has mistakes.
  */
 
+import { groupBy } from '../../lib/pure/group-by.ts'
 import { serialAt } from '../changes/plan/change-plan.ts'
 import type { RulesByKind } from '../changes/plan/snapshot.ts'
 import type { RuleFields } from '../model/rules/api-types.ts'
 import { defaultsOf } from '../model/sites/options/defaults.ts'
 import type { Site, SiteSpec } from '../model/sites/site.ts'
 import { BadSite, planSite } from '../site/commands.ts'
-import { assignOrders, type Server } from './declared.ts'
+import { assignOrders, type Backend } from './declared.ts'
 import { type Entry, fieldsAmongHeaders } from './file/entries.ts'
+import type { Section } from './file/sections.ts'
 import type { Mistake } from './file/tree.ts'
 
 export interface WantedRule {
@@ -24,6 +26,8 @@ export interface WantedRule {
   /** The entry that the rule comes from. A site's entry also produces the site's own pools. */
   readonly entry: Entry
 }
+
+type ProducedRule = Omit<WantedRule, 'entry'>
 
 /** Collects the mistakes and notes that planning reports to the user. */
 export interface PlanMessages {
@@ -53,17 +57,14 @@ export function buildWantedRules(
   nowMs: number,
   messages: PlanMessages,
 ): Map<string, WantedRule> {
-  const orderedSections = new Set(
-    entries.map(({ section }) => section).filter(({ isOrdered }) => isOrdered),
-  )
   // Number the rules whose order matters, such as redirects. `serialAt` gives the order of a rule
   // that is added now.
-  const orders = new Map(
-    [...orderedSections].map(section => {
-      const ids = entries.filter(entry => entry.section === section).map(({ id }) => id)
-      return [section, assignOrders(ids, stored(section.kind.name), serialAt(nowMs))]
-    }),
-  )
+  const orders = new Map<Section, ReadonlyMap<string, number>>()
+  for (const [section, own] of groupBy(entries, entry => entry.section)) {
+    const ids = own.map(({ id }) => id)
+    if (section.isOrdered)
+      orders.set(section, assignOrders(ids, stored(section.kind.name), serialAt(nowMs)))
+  }
 
   const wanted = new Map<string, WantedRule>()
   for (const entry of entries.filter(({ fields }) => fields)) {
@@ -72,15 +73,11 @@ export function buildWantedRules(
     for (const produced of rulesForEntry(entry, stored, messages)) {
       const name = `${produced.kind}/${produced.id}`
       const other = wanted.get(name)?.entry
+      const rule = { ...produced.rule, ...(order !== undefined && { order }) }
       if (other) {
         const text = `${entryTitle(entry)}: the ${entryTitle(other)} in line ${other.lineOf('')} defines the pool ${produced.id} too; give the site "pool: ${produced.id}" instead of its backends`
         messages.mistakes.push({ line: entry.lineOf(''), text })
-      } else
-        wanted.set(name, {
-          ...produced,
-          rule: { ...produced.rule, ...(order !== undefined && { order }) },
-          entry,
-        })
+      } else wanted.set(name, { ...produced, rule, entry })
     }
   }
   messages.notes.push(...keptDefaultsNotes(entries, stored))
@@ -121,11 +118,7 @@ function checkIndentation(
 }
 
 /** Returns the rules that an entry produces. The list is empty if the stored rule should stay. */
-function rulesForEntry(
-  entry: Entry,
-  stored: RulesByKind,
-  messages: PlanMessages,
-): Omit<WantedRule, 'entry'>[] {
+function rulesForEntry(entry: Entry, stored: RulesByKind, messages: PlanMessages): ProducedRule[] {
   const { section, id, fields } = entry
   const kind = section.kind.name
   const old = stored(kind).get(id)?.rule
@@ -147,7 +140,7 @@ function rulesForEntry(
 /** Returns a pool whose backends keep their stored states, unless the file sets one. */
 function withBackendStates({ fields, given }: Entry, old: RuleFields | undefined): RuleFields {
   const serversOf = (pool: RuleFields | null | undefined) =>
-    (pool as { servers?: Server[] } | null)?.servers ?? []
+    (pool as { servers?: Backend[] } | null)?.servers ?? []
   const states = new Map(serversOf(old).map(({ address, state }) => [address, state]))
   const servers = serversOf(fields).map((server, position) => ({
     ...server,
@@ -160,11 +153,7 @@ function withBackendStates({ fields, given }: Entry, old: RuleFields | undefined
  * Returns the site's rule, and the pools that `planSite` makes from the backends that the site
  * lists. If the site has a mistake, it reports the mistake and returns no rules.
  */
-function siteRules(
-  entry: Entry,
-  stored: RulesByKind,
-  messages: PlanMessages,
-): Omit<WantedRule, 'entry'>[] {
+function siteRules(entry: Entry, stored: RulesByKind, messages: PlanMessages): ProducedRule[] {
   try {
     const spec = {
       ...withMaintenance(entry, stored, messages),

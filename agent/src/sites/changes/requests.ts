@@ -64,15 +64,15 @@ export async function writeRules(
   { preview = false }: { readonly preview?: boolean | undefined } = {},
 ): Promise<RulesChanged | Refusal> {
   const { api, body } = request
+  const { node } = api
+  const { changes } = body
   // A preview loses nothing, so it only lists a loss, unless the client asks for the refusal.
   const guards = preview && body.guards ? { confirm: false, ...body.guards } : body.guards
   const author = authorWithChecks(request, guards, preview)
   // The write goes through `api.node` rather than the book's own node, because `api.node` refuses
   // writes while a disk is nearly full.
   const write = () =>
-    preview
-      ? book.preview(body.changes, api.node, author)
-      : book.write(body.changes, [], api.node, author)
+    preview ? book.preview({ changes, node, author }) : book.write(changes, [], node, author)
   let written = await write()
   // Right after an upgrade, the cluster may not have raised its feature level yet.
   const level = written.kind === 'refused' ? written.needsLevel : undefined

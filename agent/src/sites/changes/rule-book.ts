@@ -36,12 +36,7 @@ import { oneAtATime } from '../../lib/os/one-at-a-time.ts'
 import { finishInTurns } from '../../lib/os/turns.ts'
 import { CLOCK_TOLERANCE_MS } from '../../lib/pure/cluster-time.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
-import {
-  followChanges,
-  type RecordFeed,
-  type RecordNode,
-  WriteFailed,
-} from '../../platform/records.ts'
+import { followChanges, type RecordFeed, type RecordNode } from '../../platform/records.ts'
 import type { Operation } from '../../store/api/kv/transaction.ts'
 import { NotServing } from '../../store/api/node-api.ts'
 import type { Count } from '../../types/njs-types.ts'
@@ -63,7 +58,13 @@ import type { Guard } from './guards/guard.ts'
 import { REACH_GUARDS } from './guards/reach.ts'
 import { URGENT_CHANGES_MAX } from './plan/room.ts'
 import type { ZoneSizes } from './plan/zone-sizes.ts'
-import { type Author, CLUSTER_AUTHOR, type RuleWriteResult, RuleWriter } from './rule-writer.ts'
+import {
+  type Author,
+  CLUSTER_AUTHOR,
+  type RuleWriteResult,
+  RuleWriter,
+  type Submission,
+} from './rule-writer.ts'
 import { StagedWriter } from './staging/staged-writer.ts'
 import { ImportUploads, type UploadProgress } from './store/import-uploads.ts'
 import { BackgroundWriteQueue } from './store/slow-lane.ts'
@@ -169,16 +170,14 @@ export class RuleBook implements RuleView {
     this.#reader = new RuleReader(node, options.feed, this.#rules)
     const read = () => this.current().then(() => this.#reader.head)
     this.#writer = new RuleWriter({
-      node,
+      ...options,
       rules: this.#rules,
-      ownSockets: options.ownSockets ?? [],
       read,
       room: async mayWait => {
         const responses = zones.ask()
         if (mayWait) await responses
         return this.room()
       },
-      clock,
       stages: () => this.staged,
       guards: this.#guards,
       gateways: options.gateways ?? (() => []),
@@ -188,10 +187,11 @@ export class RuleBook implements RuleView {
       rules: this.#rules,
       read,
       inTurn: this.#writer.inTurn,
-      import: (id, changes, author) => this.#writer.import(id, changes, node, author),
+      import: (changes, author) => this.#writer.import(randomUUID(), { changes, node, author }),
     })
     this.#slowLane = new BackgroundWriteQueue(
-      (changes, conditions) => this.#writer.write(changes, conditions, node, CLUSTER_AUTHOR),
+      (changes, conditions) =>
+        this.#writer.write({ changes, node, author: CLUSTER_AUTHOR }, conditions),
       clock,
     )
     this.#uploads = new ImportUploads(clock)
@@ -340,7 +340,7 @@ export class RuleBook implements RuleView {
     author: Author = CLUSTER_AUTHOR,
   ): Promise<RuleWriteResult> {
     this.#slowLane.noteOperatorWrite()
-    return this.#writer.write(changes, conditions, node, author)
+    return this.#writer.write({ changes, node, author }, conditions)
   }
 
   /** Like `write`, for any number of changes. */
@@ -350,17 +350,13 @@ export class RuleBook implements RuleView {
     author: Author,
   ): Promise<RuleWriteResult> {
     return changes.length > URGENT_CHANGES_MAX
-      ? this.#writer.import(randomUUID(), changes, node, author)
+      ? this.#writer.import(randomUUID(), { changes, node, author })
       : this.write(changes, [], node, author)
   }
 
   /** Returns what `write` would return, but writes nothing. */
-  preview(
-    changes: readonly RuleChange[],
-    node: RecordNode,
-    author: Author,
-  ): Promise<RuleWriteResult> {
-    return this.#writer.preview(changes, node, author)
+  preview(submission: Submission): Promise<RuleWriteResult> {
+    return this.#writer.preview(submission)
   }
 
   /**
@@ -374,6 +370,7 @@ export class RuleBook implements RuleView {
   /**
    * Receives one part of an import. After the last part, it makes all changes or none. Works on the
    * leader only.
+   * @throws WriteFailed
    */
   async import(
     part: ImportPart,
@@ -382,22 +379,17 @@ export class RuleBook implements RuleView {
   ): Promise<UploadProgress> {
     const store = (changes: readonly RuleChange[]) =>
       part.preview
-        ? this.#writer.preview(changes, node, author)
-        : this.#writer.import(part.id, changes, node, author)
+        ? this.#writer.preview({ changes, node, author })
+        : this.#writer.import(part.id, { changes, node, author })
     // The id includes the token, so that nobody can add parts to another token's import.
     const id = `${author.accessor}/${part.id}`
     // The progress is `unknown` if this leader has not received the earlier parts.
     const progress = await this.#uploads.add({ ...part, id }, store)
     if (progress.kind !== 'unknown') return progress
 
-    try {
-      // The previous leader may have stored this import.
-      const counts = await this.#writer.committedImportCounts(part.id)
-      return counts === null ? progress : { kind: 'changed', counts }
-    } catch (error) {
-      if (error instanceof WriteFailed) return { kind: 'failed', outcome: error.outcome }
-      throw error
-    }
+    // The previous leader may have stored this import.
+    const counts = await this.#writer.committedImportCounts(part.id)
+    return counts === null ? progress : { kind: 'changed', counts }
   }
 
   /** Whether rules were dropped by a clock that was ahead, as before this node had reached the voters. */
@@ -416,12 +408,8 @@ export class RuleBook implements RuleView {
     await finishInTurns(this.#rules.expire(clock.clusterMs()))
     const { kinds, rows } = await finishInTurns(this.#rules.compile())
 
-    if (faults.size > faultsBefore) {
-      logger.warn(
-        { count: faults.size },
-        'invalid rules are ignored; `raft-nginx rules check` lists them',
-      )
-    }
+    const warning = 'invalid rules are ignored; `raft-nginx rules check` lists them'
+    if (faults.size > faultsBefore) logger.warn({ count: faults.size }, warning)
 
     const isNewIndex = index !== this.index
     this.#compiled = { index, versions: this.#rules.versions }

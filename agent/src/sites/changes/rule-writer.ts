@@ -58,7 +58,7 @@ export interface RuleWriterOptions {
   readonly node: WritingNode
   readonly rules: RuleSet
   /** The paths of raft-nginx's own unix sockets, which no rule may use as a backend. */
-  readonly ownSockets: readonly string[]
+  readonly ownSockets?: readonly string[]
   /** Updates `rules` from this node's records. */
   readonly read: () => Promise<Head>
   /**
@@ -76,12 +76,10 @@ export interface RuleWriterOptions {
 /** Runs a step in the queue of writes, so that no other write runs at the same time. */
 export type RunInWriteQueue = <Result>(step: () => Promise<Result>) => Promise<Result>
 
-/** A write that has passed all checks. */
-export interface CheckedWrite {
-  readonly changes: readonly RuleChange[]
+/** A write that has passed all checks. Its `node` proposes only in the plan's term: see `#fenced`. */
+export interface CheckedWrite extends Submission {
   readonly plan: ChangePlan
   readonly counts: RulesChanged
-  readonly author: Author
 }
 
 /** The hooks for staged changes, which staged-writer.ts implements. */
@@ -93,7 +91,6 @@ export interface StagingHooks {
    */
   stageIfWanted(
     write: CheckedWrite,
-    node: RecordNode,
     conditions: readonly Operation[],
     lastStep: RunInWriteQueue | null,
   ): Promise<RuleWriteResult | null>
@@ -120,9 +117,7 @@ export type RuleWriteResult =
       readonly needsLevel?: number
       readonly errors?: readonly FieldError[]
     }
-  | { readonly kind: 'forbidden'; readonly why: string }
-  | { readonly kind: 'no-room'; readonly why: string }
-  | { readonly kind: 'rollout-running'; readonly why: string }
+  | { readonly kind: 'forbidden' | 'no-room' | 'rollout-running'; readonly why: string }
   /** A condition or an `index` did not hold; nothing was changed. */
   | { readonly kind: 'conflict' }
   | { readonly kind: 'failed'; readonly outcome: WriteOutcome }
@@ -156,12 +151,7 @@ export interface Author extends HistoryMetadata {
 /** The author of the writes that the cluster makes by itself. It has all rights. */
 export const CLUSTER_AUTHOR: Author = { accessor: null, origin: BY_THE_CLUSTER, rights: () => null }
 
-interface PlannedWrite extends CheckedWrite {
-  /** The node for all log entries of this write. See `#fenced`. */
-  readonly node: RecordNode
-}
-
-interface PreparedWrite extends PlannedWrite {
+interface PreparedWrite extends CheckedWrite {
   /** The history entry, or null if there is nothing to record. */
   readonly entry: PreparedChange | null
 }
@@ -173,14 +163,15 @@ interface PreparedWrite extends PlannedWrite {
 const GUARDS_RUNNING = { kind: 'guards-running' } as const
 
 type AttemptResult = RuleWriteResult | typeof GUARDS_RUNNING
+type Attempt = () => Promise<AttemptResult>
+/** Stages or commits a write that has passed all checks. */
+type Store = (planned: CheckedWrite) => Promise<RuleWriteResult>
 
-/** The data of one request, which all its attempts share. */
-interface Submission {
+/** One request to write rules. */
+export interface Submission {
   readonly changes: readonly RuleChange[]
   readonly node: RecordNode
   readonly author: Author
-  /** The run of the guards, or null if the request has not asked for any. */
-  readonly guards: GuardRun | null
 }
 
 /**
@@ -216,7 +207,7 @@ export class RuleWriter {
   /** The leader does not unpack an import before this time, in monotonic ms. */
   #unpackAt = 0
   /**
-   * The end of the log at this writer's start, or 0 once that is applied. The fleet may have been
+   * The end of the log at this writer's start, or 0 once that is applied. The site manager may have been
    * started again while writes of its previous process were not committed yet.
    */
   #inheritedIndex: number
@@ -232,72 +223,51 @@ export class RuleWriter {
    * Makes all changes or none, in one log entry.
    * @param conditions further operations of the transaction
    */
-  write(
-    changes: readonly RuleChange[],
-    conditions: readonly Operation[],
-    node: RecordNode,
-    author: Author,
-  ): Promise<RuleWriteResult> {
+  write(submission: Submission, conditions: readonly Operation[]): Promise<RuleWriteResult> {
+    const { changes } = submission
     const isLarge = changes.length > URGENT_CHANGES_MAX
-    const store = async (planned: PlannedWrite): Promise<RuleWriteResult> => {
-      const stages = this.#options.stages()
-      const staged = await stages.stageIfWanted(planned, planned.node, conditions, step => step())
+    const store: Store = async planned => {
+      const staged = await this.#options.stages().stageIfWanted(planned, conditions, step => step())
       return staged ?? this.#commit(await this.#record(planned), conditions)
     }
-    return this.#submit(changes, node, author, async submission => {
-      while (
-        this.#runningImport &&
-        (isLarge || changes.some(({ kind }) => this.#runningImport?.kinds.has(kind)))
-      )
+    const mustWait = (kinds: ReadonlySet<string>): boolean =>
+      isLarge || changes.some(({ kind }) => kinds.has(kind))
+    return this.#submit(submission, store, async attempt => {
+      while (this.#runningImport && mustWait(this.#runningImport.kinds))
         await this.#runningImport.ended
-      return this.#writeQueue(() => this.#attempt(submission, store))
+      return this.#writeQueue(attempt)
     })
   }
 
   /** Returns what `write` or `import` would return, but writes nothing. */
-  preview(
-    changes: readonly RuleChange[],
-    node: RecordNode,
-    author: Author,
-  ): Promise<RuleWriteResult> {
-    const queue = changes.length > CHANGES_MAX ? this.#importQueue : this.#writeQueue
-    const predictResult = async (planned: PlannedWrite): Promise<RuleWriteResult> => {
-      const staged = await this.#options.stages().stageIfWanted(planned, node, [], null)
+  preview(submission: Submission): Promise<RuleWriteResult> {
+    const queue = submission.changes.length > CHANGES_MAX ? this.#importQueue : this.#writeQueue
+    const predictResult: Store = async planned => {
+      const staged = await this.#options.stages().stageIfWanted(planned, [], null)
       if (staged === null) await this.#options.stages().resolveOverlap(planned)
       return staged ?? { kind: 'changed', counts: planned.counts }
     }
-    return this.#submit(changes, node, author, submission =>
-      queue(() => this.#attempt(submission, predictResult)),
-    )
+    return this.#submit(submission, predictResult, queue)
   }
 
   /** Makes any number of changes, all or none. */
-  import(
-    id: string,
-    changes: readonly RuleChange[],
-    node: RecordNode,
-    author: Author,
-  ): Promise<RuleWriteResult> {
-    const attempt = async (submission: Submission): Promise<AttemptResult> => {
-      // Wait for the writes that started before `#runningImport` was set.
-      await this.#writeQueue(async () => {})
-      return this.#attempt(submission, planned => this.#storeImport(id, planned))
-    }
-    return this.#submit(changes, node, author, submission =>
-      this.#importQueue(async () => {
-        // The previous import must be unpacked or dropped first.
-        if (!(await this.#store.unpackOrDrop(this.#writeQueue))) return CONFLICT
-        const result = attempt(submission).finally(() => {
+  import(id: string, submission: Submission): Promise<RuleWriteResult> {
+    const runAlone = async (attempt: Attempt): Promise<AttemptResult> => {
+      // The previous import must be unpacked or dropped first.
+      if (!(await this.#store.unpackOrDrop(this.#writeQueue))) return CONFLICT
+      // The empty step waits for the writes that started before `#runningImport` was set.
+      const result = this.#writeQueue(async () => {})
+        .then(attempt)
+        .finally(() => {
           this.#runningImport = null
           this.scheduleTidy()
         })
-        this.#runningImport = {
-          kinds: this.#kindsThatMustWait(changes),
-          ended: result.catch(() => {}),
-        }
-        return result
-      }),
-    )
+      const kinds = this.#kindsThatMustWait(submission.changes)
+      this.#runningImport = { kinds, ended: result.catch(() => {}) }
+      return result
+    }
+    const store: Store = planned => this.#storeImport(id, planned)
+    return this.#submit(submission, store, attempt => this.#importQueue(() => runAlone(attempt)))
   }
 
   /**
@@ -345,34 +315,22 @@ export class RuleWriter {
    * outside the queue, where they delay no other write, and then makes the next attempt.
    */
   async #submit(
-    changes: readonly RuleChange[],
-    node: RecordNode,
-    author: Author,
-    attempt: (submission: Submission) => Promise<AttemptResult>,
+    submission: Submission,
+    store: Store,
+    enqueue: (attempt: Attempt) => Promise<AttemptResult>,
   ): Promise<RuleWriteResult> {
-    const refusal = await this.#checkSizes(changes, author)
-    if (refusal !== null) return refusal
+    const { changes, author } = submission
     const guards = this.#guardsFor(author)
-    for (let attempts = 1; ; attempts++) {
-      const outcome = await attempt({ changes, node, author, guards }).catch(errorToWriteResult)
-      if (outcome.kind !== 'guards-running') return outcome
-      if (attempts === ATTEMPTS_MAX) return CONFLICT
-      await guards?.settled()
-    }
-  }
-
-  /**
-   * Refuses rules that are too large. An undo and the commit of a rollout are exempt, since their
-   * rules were accepted before.
-   */
-  async #checkSizes(
-    changes: readonly RuleChange[],
-    author: Author,
-  ): Promise<RuleWriteResult | null> {
-    if (author.reverts !== undefined || author.commits !== undefined) return null
     try {
-      await refuseLargeRules(changes, this.#options.rules, author.rights())
-      return null
+      // An undo and the commit of a rollout may be large, since their rules were accepted before.
+      if (author.reverts === undefined && author.commits === undefined)
+        await refuseLargeRules(changes, this.#options.rules, author.rights())
+      for (let attempts = 1; ; attempts++) {
+        const outcome = await enqueue(() => this.#attempt(submission, guards, store))
+        if (outcome.kind !== 'guards-running') return outcome
+        if (attempts === ATTEMPTS_MAX) return CONFLICT
+        await guards?.settled()
+      }
     } catch (error) {
       return errorToWriteResult(error)
     }
@@ -380,9 +338,8 @@ export class RuleWriter {
 
   #guardsFor(author: Author): GuardRun | null {
     if (author.guards === undefined) return null
-    const { guards, gateways, clock } = this.#options
     const isStrict = async () => (await author.isStrict?.()) === true
-    return new GuardRun({ guards, request: author.guards, gateways, clock, isStrict })
+    return new GuardRun({ ...this.#options, request: author.guards, isStrict })
   }
 
   /**
@@ -390,10 +347,12 @@ export class RuleWriter {
    * @throws BadRule
    */
   async #attempt(
-    { changes, node, author, guards }: Submission,
-    store: (planned: PlannedWrite) => Promise<RuleWriteResult>,
+    submission: Submission,
+    guards: GuardRun | null,
+    store: Store,
   ): Promise<AttemptResult> {
-    const planned = await this.#plan(changes, node, author)
+    const { changes, author } = submission
+    const planned = await this.#plan(submission)
     if (planned === null) return CONFLICT
     author.onPlanned?.()
 
@@ -413,9 +372,9 @@ export class RuleWriter {
    * Stages or commits a planned import. Only the last step runs in the queue of writes, and other
    * writes may have changed who owns a rule. So the author's rights are checked again there.
    */
-  async #storeImport(id: string, planned: PlannedWrite): Promise<RuleWriteResult> {
+  async #storeImport(id: string, planned: CheckedWrite): Promise<RuleWriteResult> {
     const { plan, counts, node, author } = planned
-    const staged = await this.#options.stages().stageIfWanted(planned, node, [], step =>
+    const staged = await this.#options.stages().stageIfWanted(planned, [], step =>
       this.#writeQueue(async () => {
         await finishInTurns(plan.recheckRights(author.rights()))
         return step()
@@ -458,12 +417,10 @@ export class RuleWriter {
     const names = new Set(changes.map(({ kind }) => kind))
     const isConditional = changes.some(({ index, merge }) => merge || index !== undefined)
     const importedKinds = kinds.filter(({ name }) => names.has(name))
-    const conflictingKinds = importedKinds.some(kind => kind.conflict)
-      ? kinds.filter(kind => kind.conflict)
-      : []
+    const hasConflicts = importedKinds.some(kind => kind.conflict)
     const waitingKinds = [
       ...importedKinds.filter(kind => isConditional || kind.complete || kind.reviewer),
-      ...conflictingKinds,
+      ...kinds.filter(kind => hasConflicts && kind.conflict),
     ]
     return new Set(waitingKinds.map(({ name }) => name))
   }
@@ -472,11 +429,7 @@ export class RuleWriter {
    * Plans the changes. Returns null if a rule no longer has the `index` that its change expects.
    * @throws BadRule
    */
-  async #plan(
-    changes: readonly RuleChange[],
-    node: RecordNode,
-    author: Author,
-  ): Promise<PlannedWrite | null> {
+  async #plan({ changes, node, author }: Submission): Promise<CheckedWrite | null> {
     const { rules, read, room } = this.#options
     const term = await this.#catchUp(node)
     const head = await read()
@@ -492,7 +445,7 @@ export class RuleWriter {
     if (plan.isOutdated) return null
 
     refuseAgentPorts(plan.sockets, this.#options.node.status().members)
-    await refuseOwnSockets(plan.sockets, this.#options.ownSockets)
+    await refuseOwnSockets(plan.sockets, this.#options.ownSockets ?? [])
     const counts = await finishInTurns(plan.finish())
     if (counts.written > 0) {
       // An urgent write, such as one ban, does not wait for the members' zone sizes.
@@ -580,7 +533,7 @@ export class RuleWriter {
   }
 
   /** Prepares the history entry of a write. */
-  async #record(planned: PlannedWrite): Promise<PreparedWrite> {
+  async #record(planned: CheckedWrite): Promise<PreparedWrite> {
     const { plan, author, node } = planned
     // `isScoped` says that the author's token is limited to certain rules.
     const recorded = { ...author, isScoped: author.rights() !== null }

@@ -17,7 +17,7 @@ import { type Refusal, type Reply, refuse } from '../../platform/http/reply.ts'
 import type { RuleChange } from '../model/rules/api-types.ts'
 import type { RuleKind } from '../model/rules/kind.ts'
 import { siteSpec } from '../model/sites/site.ts'
-import { withRuleName } from './plan/validation.ts'
+import { mergedFields, withRuleName } from './plan/validation.ts'
 
 /** A leader that knows the part says this itself, and also names the edges that hold the upgrade back. */
 const NAMES_VERSION = /needs version \d/
@@ -27,9 +27,7 @@ export function newPartsIn(kinds: readonly RuleKind[], changes: readonly RuleCha
   return changes.flatMap(({ kind: name, id: givenId, rule }) => {
     const kind = kinds.find(each => each.name === name)
     if (kind?.newParts === undefined || rule === null) return []
-    // In a patch, null removes a field.
-    const fields = Object.entries(rule).filter(([, value]) => value !== null)
-    const { data } = kind.schema.safeParse(Object.fromEntries(fields))
+    const { data } = kind.schema.safeParse(mergedFields(undefined, rule))
     const { data: id } = kind.id.safeParse(givenId)
     if (data === undefined || id === undefined || kind.fault?.(data, id)) return []
     const part = newestPart(kind.newParts(data, id))

@@ -1,18 +1,31 @@
 /**
- * The last step of `PUT` and `DELETE /v1/sites/{name}`, called by writer.ts. After the leader has
- * committed the change, this file waits a few seconds until the gateways serve the change. The
- * response can then say that the site is active, or list the gateways that are behind (`lacking`).
+ * Finds out whether a written site works. The regular health check has no result yet for new
+ * backends, so `probeChangedPools` probes them during the write. After the commit,
+ * `awaitActivation` waits a few seconds until the gateways serve the change. The response can then
+ * say that the site is active, or list the gateways that are behind (`lacking`).
  */
 
-import { waitFor } from '../../lib/os/wait.ts'
+import { pollUntil, waitFor } from '../../lib/os/wait.ts'
 import type { Request } from '../../platform/http/route.ts'
 import { POLICIES } from '../model/gateways/policies.ts'
+import { OWN_SOCKETS } from '../model/pools/details.ts'
 import type { SiteChanged, SiteInfo } from '../model/sites/api-types.ts'
 import { siteGateways, siteVerdict } from '../model/sites/gateways.ts'
 import type { Site, SiteSpec } from '../model/sites/site.ts'
 import { isStream } from '../model/sites/streams.ts'
-import { backendsOfPool } from '../pools/feature.ts'
+import {
+  type BackendProbe,
+  backendsOfPool,
+  checkWithShortTimeout,
+  type Pool,
+  type Prober,
+  SiteRequests,
+  upAddresses,
+} from '../pools/feature.ts'
+import { type SitePlan, type StoredRulesByKind, storedPool, toRuleView } from './changes.ts'
 import type { Sites, Survey } from './sites.ts'
+
+type Probes = NonNullable<Survey['probes']>
 
 /** A committed change of a site. */
 interface CommittedChange {
@@ -37,7 +50,7 @@ export async function awaitActivation(
   sites: Sites,
   { api, head }: Pick<Request, 'api' | 'head'>,
   { name, spec, old, wait = true }: CommittedChange,
-  probing: Promise<NonNullable<Survey['probes']>>,
+  probing: Promise<Probes>,
 ): Promise<Pick<SiteChanged, 'site' | 'lacking' | 'hasEdges'>> {
   const startedAt = performance.now()
   // The policy says how long a write waits for a gateway that is behind.
@@ -50,16 +63,12 @@ export async function awaitActivation(
 
   // A backend may be given by host name. Gateways cannot use that backend until the health checker
   // has looked up the name and stored its addresses, so the first wait is for that lookup.
-  // `waitFor` starts with the value `first`, and polls `read` for as long as `waitMs` allows.
-  const awaitsChecker = (): boolean =>
-    hasPendingDnsLookup(sites, spec, probes) || hasPendingVerdict(sites, spec, probes)
-  await waitFor({
-    first: awaitsChecker(),
-    read: async () => awaitsChecker(),
-    waitMs: isPending => allowedWait(isPending ? CHECKER_MS : 0),
-    pollMs: POLL_MS,
-    startedAt,
-  })
+
+  const isChecked = (): boolean =>
+    api.closing.aborted ||
+    !(hasPendingDnsLookup(sites, spec, probes) || hasPendingVerdict(sites, spec, probes))
+  const checkerMs = startedAt + allowedWait(CHECKER_MS) - performance.now()
+  await pollUntil(isChecked, { timeoutMs: checkerMs, pollMs: POLL_MS })
 
   // A gateway that has neither shared memory nor automatic reloads would not pick up the change by
   // itself, so it is asked to reload now. The log index is read again, because storing the
@@ -105,10 +114,8 @@ export async function awaitActivation(
  * version had errors.
  */
 function isPending({ state, certificate }: SiteInfo): boolean {
-  return (
-    state === 'pending' ||
-    (state === 'degraded' && ['waiting', 'ordering'].includes(certificate.state))
-  )
+  const isOrdered = ['waiting', 'ordering'].includes(certificate.state)
+  return state === 'pending' || (state === 'degraded' && isOrdered)
 }
 
 /**
@@ -116,11 +123,7 @@ function isPending({ state, certificate }: SiteInfo): boolean {
  * to be. That is expected if the backend has passed its first health check. UDP backends may have
  * no health check, so their addresses are always awaited if there are no results.
  */
-function hasPendingDnsLookup(
-  { book }: Sites,
-  spec: SiteSpec | null,
-  probes: NonNullable<Survey['probes']>,
-): boolean {
+function hasPendingDnsLookup({ book }: Sites, spec: SiteSpec | null, probes: Probes): boolean {
   return [...probes].some(([pool, results]) => {
     const isUnprobedUdp = spec?.udp !== undefined && results.length === 0
     const hasPassed = (name: string): boolean =>
@@ -136,11 +139,7 @@ function hasPendingDnsLookup(
  * gets connections because that verdict is not stored yet. It may be a replica beside the primary,
  * and a client would keep its connection to it.
  */
-function hasPendingVerdict(
-  { book }: Sites,
-  spec: SiteSpec | null,
-  probes: NonNullable<Survey['probes']>,
-): boolean {
+function hasPendingVerdict({ book }: Sites, spec: SiteSpec | null, probes: Probes): boolean {
   if (spec === null || !isStream(spec)) return false
   return [...probes].some(([pool, results]) => {
     const failed = results.filter(({ passed }) => !passed).map(({ address }) => address)
@@ -149,4 +148,56 @@ function hasPendingVerdict(
       ({ name, healthy, share }) => failed.includes(name) && healthy === null && share > 0,
     )
   })
+}
+
+/**
+ * Probes the backends that the site lists itself (option `to` or `php`), and returns the results by
+ * pool. A pool is probed only if the write changes its backends, its health check or its group of
+ * gateways. Never rejects.
+ *
+ * The `SitePlan` has the pools that store these backends, and all rules that the write changes.
+ * `stored` returns the present rules of a kind.
+ */
+export function probeChangedPools(
+  prober: Prober,
+  { pools, changes }: SitePlan,
+  stored: StoredRulesByKind,
+): Promise<Map<string, readonly BackendProbe[]>> {
+  // A probe imitates the requests that sites send to the pool, and `SiteRequests` describes these
+  // requests. It is built from the site as it will be after the change.
+  const sites = changes.flatMap(({ kind, id, rule }) =>
+    kind === 'site' && rule ? [[id, { rule, index: 0 }] as const] : [],
+  )
+  const requests = new SiteRequests(
+    toRuleView(kind => (kind === 'site' ? new Map(sites) : stored(kind))),
+  )
+  const results = [...pools].map(async ([name, after]) => {
+    const change = { name, before: storedPool(name, stored), after }
+    return [name, await probeIfChanged(prober, change, requests)] as const
+  })
+  return Promise.all(results).then(entries => new Map(entries))
+}
+
+/**
+ * Probes a pool's backends if the backends, the health check or the group of gateways have changed.
+ * Otherwise returns an empty list, because the stored results of the health check still apply.
+ * Never rejects.
+ */
+export async function probeIfChanged(
+  prober: Prober,
+  { name, before, after }: { name: string; before: Pool | undefined; after: Pool },
+  requests: SiteRequests,
+): Promise<readonly BackendProbe[]> {
+  // Without a health check, the probe would open a TCP connection, which a UDP backend refuses.
+  if (after.check === undefined && requests.isForUdp(name)) return []
+
+  const checkInputs = (pool?: Pool): string =>
+    JSON.stringify([upAddresses(pool), pool?.check, pool?.group])
+  if (checkInputs(before) === checkInputs(after)) return []
+  // `upAddresses` returns the backends that are not drained or disabled. `checkOf` returns a
+  // health check that imitates the sites' requests.
+  const check = checkWithShortTimeout(requests.checkOf(name, after))
+  const results = await prober.probe(upAddresses(after), check, after.group)
+  // A unix socket is not probed. Its result is only the note `OWN_SOCKETS`, and is dropped.
+  return results.filter(({ detail }) => detail !== OWN_SOCKETS)
 }

@@ -108,10 +108,8 @@ export function throwIfSiteFault(fault: string | null | undefined): void {
 function issueToFieldError(issue: z.core.$ZodIssue): FieldError {
   if (issue.code === 'unrecognized_keys') {
     const [name = ''] = issue.keys
-    const meant = meantBy(
-      name,
-      FIELD_NAMES.filter(known => known !== name),
-    )
+    const others = FIELD_NAMES.filter(known => known !== name)
+    const meant = meantBy(name, others)
     const message = `unknown field${meant === null ? '' : `, did you mean ${meant}?`}`
     return { field: [...issue.path, name].join('.'), message }
   }
@@ -167,11 +165,8 @@ export function siteToSpec(
     const pool = poolNamed(location.pool ?? '')
     if (pool?.site !== name || location.pool !== poolNameOf(name, pathKey(location)))
       return location
-    return {
-      ...location,
-      pool: undefined,
-      ...poolToSpecFields(pool, location, streamPortsOf(site)[0]),
-    }
+    const backends = poolToSpecFields(pool, location, streamPortsOf(site)[0])
+    return { ...location, pool: undefined, ...backends }
   }
   // These fields of the stored rule are not part of a spec: `applied` (the file from which the site
   // was applied), and `dryRun` (the count-only flag).
@@ -224,16 +219,13 @@ export function planSite(
     rule: rule && withoutUndefined({ ...rule }),
     index: stored(kind).get(id)?.index ?? 0,
   })
-  return {
-    changes: [
-      ...[...pools].map(([id, pool]) => change('pool', id, pool)),
-      change('site', name, rule && { ...rule, ...(defaults !== implied && { defaults }) }),
-      ...canaries.map(pool => change('canary', pool, null)),
-      ...unusedPools.map(pool => change('pool', pool, null)),
-    ],
-    site,
-    pools,
-  }
+  const changes = [
+    ...[...pools].map(([id, pool]) => change('pool', id, pool)),
+    change('site', name, rule && { ...rule, ...(defaults !== implied && { defaults }) }),
+    ...canaries.map(pool => change('canary', pool, null)),
+    ...unusedPools.map(pool => change('pool', pool, null)),
+  ]
+  return { changes, site, pools }
 }
 
 /**
@@ -281,11 +273,8 @@ function buildSiteRule(
     const before = oldLocations.find(oldLocation => pathKey(oldLocation) === key) ?? {}
     // `barePath` drops a final slash. `finish` runs the generator to its end without a pause.
     const path = barePath(location)
-    const fields = {
-      ...storedFieldsOf(location),
-      ...(path && { path }),
-      access: finish(hashedAccessOf(location, before)),
-    }
+    const access = finish(hashedAccessOf(location, before))
+    const fields = { ...storedFieldsOf(location), ...(path && { path }), access }
     if (backendsOf(location) === undefined) return fields
 
     const id = poolNameOf(name, key)
@@ -312,11 +301,7 @@ function buildSiteRule(
     return { ...fields, ...result.transport, pool: id }
   })
 
-  errors.push(
-    ...faultsOf(spec, name),
-    ...servicePortErrors(spec),
-    ...joinedCookieErrors(spec, oldLocations),
-  )
+  errors.push(...faultsOf(spec, name), ...newErrors(spec, oldLocations))
   if (errors.length > 0) throw new BadSite(errors.slice(0, ERRORS_MAX))
   const site = withoutUndefined({
     ...siteFields,
@@ -346,14 +331,16 @@ function buildOrContinuePool(
   return built
 }
 
-/** Returns an error for each `Set-Cookie` with two cookies, unless the stored site has that value. */
-function joinedCookieErrors(spec: SiteSpec, stored: readonly SiteLocation[]): FieldError[] {
+/** Returns the errors that the schema must accept, because stored sites may have them. */
+function* newErrors(spec: SiteSpec, stored: readonly SiteLocation[]): Generator<FieldError> {
+  for (const [prefix, { access }] of locationsOf(spec))
+    if (access?.service && new URL(access.service.url).port === '0')
+      yield { field: `${prefix}access.service.url`, message: 'must not have the port 0' }
   const known = new Set(stored.flatMap(({ headers = {} }) => Object.values(headers)))
-  return locationsOf(spec).flatMap(([prefix, { headers = {} }]) =>
-    Object.entries(headers)
-      .filter(([name, value]) => joinsCookies(name, value) && !known.has(value))
-      .map(([name]) => ({ field: `${prefix}headers.${name}`, message: ONE_COOKIE })),
-  )
+  for (const [prefix, { headers = {} }] of locationsOf(spec))
+    for (const [name, value] of Object.entries(headers))
+      if (joinsCookies(name, value) && !known.has(value))
+        yield { field: `${prefix}headers.${name}`, message: ONE_COOKIE }
 }
 
 /**
@@ -388,18 +375,6 @@ export function* withHashedPasswords(
   }
   const [siteFields, ...paths] = hashed
   return { ...siteFields, ...(spec.paths && { paths: paths as SpecPath[] }) }
-}
-
-/**
- * Returns an error for each URL of a login service that has port 0, which nginx refuses. The schema
- * must accept port 0, because sites that are already stored may have it.
- */
-function servicePortErrors(spec: SiteSpec): FieldError[] {
-  return locationsOf(spec).flatMap(([prefix, { access }]) =>
-    access?.service && new URL(access.service.url).port === '0'
-      ? { field: `${prefix}access.service.url`, message: 'must not have the port 0' }
-      : [],
-  )
 }
 
 /**

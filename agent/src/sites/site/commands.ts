@@ -142,7 +142,7 @@ async function removeSite(
     changed.rollout === undefined
       ? await awaitGateways(context, changed)
       : await awaitRemoval(context, name, changed.before)
-  // If there are edges (gateways outside the Raft cluster), the command also prints on how many
+  // If there are edges, the command also prints on how many
   // gateways the removal is active.
   const { total, behind } = siteVerdict(gateways)
   const count = activeLines(total, behind)

@@ -59,9 +59,9 @@ export const SITES: Feature<Sites, Needs> = {
       settings: agent.config.sites,
       storeUrls: () => agent.node.status().members.flatMap(({ gateway }) => gateway ?? []),
       self: { id: agent.config.nodeId, isEdge: agent.tree.isEdge },
-      // `ownHealth` says which sites fail on this gateway, according to the gateway's traffic.
-      ownHealth: () => traffic?.monitor.faults ?? {},
     })
+    // This says which sites fail on this gateway, according to its traffic.
+    gateways.ownHealth = () => traffic?.monitor.faults ?? {}
     if (traffic !== null) traffic.judgeSites = token => sites.judge(token)
 
     rules.addGuards([

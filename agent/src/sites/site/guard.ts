@@ -91,10 +91,8 @@ export function poolSwitchGuard(prober: Prober): Guard {
     if (before === undefined || after?.site !== site) return []
     // `poolWithSiteRequest` returns the pool with a health check that imitates the sites' requests. `failing`
     // is null if the new backends respond, or if the old ones did not work either.
-    const failing = await findFailingBackends(prober, {
-      before,
-      after: requests.poolWithSiteRequest(to, after),
-    })
+    const probed = requests.poolWithSiteRequest(to, after)
+    const failing = await findFailingBackends(prober, { before, after: probed })
     if (failing === null) return []
     const observation = {
       subjects: [findingSubject({ kind: SITE.name, id: site })],

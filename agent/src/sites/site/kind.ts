@@ -61,16 +61,12 @@ export const SITE: RuleKind<Site> = {
     if (isStream(site))
       return `${streamPortsOf(site).map(portText).join(' and ')} ${describeTarget(site)}`
     const { paths = [] } = site
-    const pathTexts = paths.flatMap(path =>
-      describeTarget(path)
-        ? `${hasMatcher(path) ? pathKey(path) : path.path} ${describeTarget(path)}`
-        : [],
-    )
-    const more =
-      pathTexts.length > PATHS_SHOWN ? `${pathTexts.length - PATHS_SHOWN} more paths` : ''
-    return [describeTarget(site), ...pathTexts.slice(0, PATHS_SHOWN), more]
-      .filter(Boolean)
-      .join(', ')
+    const pathTexts = paths
+      .filter(describeTarget)
+      .map(path => `${hasMatcher(path) ? pathKey(path) : path.path} ${describeTarget(path)}`)
+    const more = pathTexts.length - PATHS_SHOWN
+    const texts = [describeTarget(site), ...pathTexts.slice(0, PATHS_SHOWN)]
+    return [...texts, more > 0 && `${more} more paths`].filter(Boolean).join(', ')
   },
   // Each of the next four functions returns why the leader refuses the site, or null.
   fault: (site, id) =>
@@ -82,9 +78,8 @@ export const SITE: RuleKind<Site> = {
     hasSameServerBlock(site, stored) ? null : renderedSizeFault(id, site),
   conflict(id, site, after) {
     for (const name of site === null ? [] : namesOf(id, site)) {
-      const other = siteIdsByName(after.all(SITE))
-        .get(name)
-        ?.find(otherId => otherId !== id)
+      const ids = siteIdsByName(after.all(SITE)).get(name)
+      const other = ids?.find(otherId => otherId !== id)
       if (other !== undefined) return `the site ${other} has the name ${name}`
     }
     return site === null || site.off ? null : conflictOfListeners(id, site, after.all(SITE))
@@ -121,15 +116,8 @@ export function newPartsOf(site: SiteSpec): NewPart[] {
 /**
  * Describes where a location sends its requests, such as `to pool web`. Empty if it has no target.
  */
-function describeTarget({
-  pool,
-  machine,
-  protocol,
-  redirect,
-  directory,
-  respond,
-  rewrite,
-}: SiteLocation): string {
+function describeTarget(location: SiteLocation): string {
+  const { pool, machine, protocol, redirect, directory, respond, rewrite } = location
   if (protocol === 'fastcgi') return `PHP in ${directory} by pool ${pool}`
   if (pool !== undefined) return `${directory ? `from ${directory} or ` : ''}to pool ${pool}`
   if (machine !== undefined) return `to the state machine ${machine}`
@@ -183,14 +171,8 @@ function conflictOfListeners(
  * when the site needs a reload. The five destructured fields are left out of the hash, except for
  * `maintenance.page`, which does affect the block.
  */
-export function serverBlockHash({
-  limits,
-  maintenance,
-  reason,
-  expires,
-  applied,
-  ...rest
-}: Site): string {
+export function serverBlockHash(site: Site): string {
+  const { limits, maintenance, reason, expires, applied, ...rest } = site
   return hash('sha256', JSON.stringify([rest, maintenance?.page]), 'base64url').slice(0, 16)
 }
 

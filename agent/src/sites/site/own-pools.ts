@@ -4,7 +4,7 @@
  * '10.0.0.9:80*2']` becomes a pool with two backends and a TCP health check. changes.ts calls
  * `buildOwnPool` to store a spec, and `poolToSpecFields` to show it again. This file does no I/O.
  *
- * A "location" is the site itself or one of its paths. Pools call a backend a `server`. A "word" is
+ * A "location" is the site itself or one of its paths. A "word" is
  * a value as the user has typed it in the spec, such as the backend `10.0.0.9:80*2`. A health
  * check's `path` is an HTTP path, or `tcp` or `udp` for a check without HTTP.
  */
@@ -24,10 +24,6 @@ type Check = NonNullable<Pool['check']>
 type Protocol = NonNullable<SpecLocation['protocol']>
 /** The protocol and the TLS settings with which a site reaches its backends. */
 type Transport = Pick<SpecLocation, 'protocol' | 'serverTls'>
-export type BackendSpecFields = Pick<
-  SpecLocation,
-  'to' | 'php' | 'backup' | 'check' | 'checkPort' | 'balance' | 'slowStart'
->
 
 /**
  * The health check of a pool whose spec names none. Without a check, a dead backend would go
@@ -112,10 +108,8 @@ export function buildOwnPool(
   // The errors name fields of the pool, which are translated back into fields of the spec.
   return parsed.error.issues.map(({ path: [field, index], message }) => {
     if (field === 'slowStartMs') return { field: 'slowStart', message: 'must be at most 1h' }
-    return {
-      field: field === 'servers' ? (words[Number(index)]?.field ?? 'to') : String(field),
-      message,
-    }
+    const word = field === 'servers' ? (words[Number(index)]?.field ?? 'to') : String(field)
+    return { field: word, message }
   })
 }
 
@@ -127,7 +121,7 @@ export function poolToSpecFields(
   pool: Pool,
   { protocol, serverTls }: Transport,
   stream?: StreamPort,
-): BackendSpecFields & Transport {
+): SpecLocation {
   const wordsOf = (isBackup: boolean): string[] =>
     pool.servers
       .filter(({ backup = false }) => backup === isBackup)
@@ -187,10 +181,6 @@ function sharedHostName(servers: readonly PoolBackend[]): string | undefined {
   return names.size === 1 && name !== undefined && isIP(name) === 0 ? name : undefined
 }
 
-function storedBalance({ balance }: SpecLocation, { hasUdp }: OwnPoolContext): string | undefined {
-  return balance === 'round-robin' && !hasUdp ? undefined : balance
-}
-
 function defaultCheckOf(stream: StreamPort | undefined): Pick<Check, 'path' | 'intervalMs'> {
   return { ...DEFAULT_CHECK, path: stream?.transport ?? 'tcp' }
 }
@@ -237,14 +227,16 @@ function buildHealthCheck(
   return { ...timing, ...(keepsStoredRequest ? { host, tls } : after), status, path: word }
 }
 
+function durationOf(ms: number): string {
+  const [unit = 's', size = 1_000] =
+    Object.entries(UNITS_MS).find(([, each]) => ms % each === 0) ?? []
+  return `${Math.round(ms / size)}${unit}`
+}
+
 function millisecondsOf(duration: string): number {
   return Number.parseInt(duration, 10) * UNITS_MS[duration.slice(-1) as keyof typeof UNITS_MS]
 }
 
-function durationOf(ms: number): string {
-  const [unit, size] = Object.entries(UNITS_MS).find(([, unitMs]) => ms % unitMs === 0) ?? [
-    's',
-    1_000,
-  ]
-  return `${Math.round(ms / size)}${unit}`
+function storedBalance({ balance }: SpecLocation, { hasUdp }: OwnPoolContext): string | undefined {
+  return balance === 'round-robin' && !hasUdp ? undefined : balance
 }

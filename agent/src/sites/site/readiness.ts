@@ -4,13 +4,12 @@
  * A gateway's "loss" is how much of the site it fails to serve: nothing, a part, or all. A gateway
  * responds with 503 only if it knows another gateway with a smaller loss. So if all gateways have
  * the same fault, the load balancer keeps using all of them. While the agent is down, nginx itself
- * responds with 200, unless the site has a module and no relay serves it: see
+ * responds with 200, unless the site has a state machine and no relay serves it: see
  * nginx/snippets/raft-nginx/server.conf.
  */
 
-import { z } from 'zod'
 import { SharedResult } from '../../platform/gather/shared-result.ts'
-import { inPath, TEXT_TYPE } from '../../platform/http/operation.ts'
+import { inPath, TEXT, TEXT_TYPE } from '../../platform/http/operation.ts'
 import { contentReply, noStore, refuse } from '../../platform/http/reply.ts'
 import { type RouteOf, route } from '../../platform/http/route.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
@@ -18,16 +17,14 @@ import type { Gateways, Reports } from '../compiler/agent/feature.ts'
 import { runsNginx } from '../model/gateways/state.ts'
 import { LOSS } from '../model/health/site.ts'
 import type { Site } from '../model/sites/site.ts'
-import type { StoredRulesByKind } from './changes.ts'
-import { storedSite } from './changes.ts'
+import { type StoredRulesByKind, storedSite } from './changes.ts'
 
 const PATH = '/readyz/'
 /**
- * How long a node caches the other gateways' reports. An edge (a gateway outside the Raft cluster)
+ * How long a node caches the other gateways' reports. An edge
  * caches them longer, because a thousand edges may be asking.
  */
 const REUSE_MS = { member: 1_000, edge: 10_000 }
-const TEXT = { type: TEXT_TYPE, schema: z.string() } as const
 
 export interface ReadinessOptions {
   readonly sites: {

@@ -33,11 +33,7 @@ function indexed(report: ReportedFaults): ReadonlyMap<string, SiteFault> {
   const known = faultsBySite.get(key)
   if (known !== undefined) return known
   // A gateway may report only that a site responds with errors, without details.
-  const errors = (sitesWithErrors ?? []).map(site => ({
-    site,
-    problem: SITE_ERRORS,
-    isDown: false,
-  }))
+  const errors = sitesWithErrors?.map(site => ({ site, problem: SITE_ERRORS, isDown: false })) ?? []
   // Of several faults of one site, the worst comes first in the report.
   const faults = [...errors, ...(siteFaults ?? []).toReversed()]
   const bySite = new Map(faults.map(fault => [fault.site, fault]))

@@ -47,6 +47,7 @@ export function requiredSiteRights(site: Site, stored?: Site): Need[] {
     .flatMap(([, location]) => fieldsSetIn(location))
     // `option.admin` describes what only an administrator may set in this value, if anything.
     .flatMap(({ option, value }) => option.admin?.(value as Fields, digest) || [])
+  const indirect = site === stored ? [] : indirectNeeds(site, stored)
   const phpNeeds = new Set(resolveLocations(site).flatMap(scriptNeed))
   return [
     ...aliases.map((name): Need => ({ what: `the name ${name}`, scope: ['site', name] })),
@@ -55,16 +56,12 @@ export function requiredSiteRights(site: Site, stored?: Site): Need[] {
     ...poolsOf(site).map(
       (pool): Need => ({ what: `the pool ${pool}`, scope: ['pool', pool], ifStored: true }),
     ),
-    ...locationsOf(site).flatMap(([, location]) => moduleNeeds(location)),
-    ...[...forAdmins, ...phpNeeds, ...(site === stored ? [] : indirectNeeds(site, stored))].map(
-      what => ({
-        what,
-      }),
-    ),
+    ...locationsOf(site).flatMap(([, location]) => machineNeeds(location)),
+    ...[...forAdmins, ...phpNeeds, ...indirect].map(what => ({ what })),
   ]
 }
 
-function moduleNeeds(location: SiteLocation): Need[] {
+function machineNeeds(location: SiteLocation): Need[] {
   const need = (name: string | undefined, what: string): Need[] =>
     name === undefined ? [] : [{ what, scope: ['machine', name] }]
   return [
@@ -174,13 +171,10 @@ function exposedBy(option: ExposingOption, site: Site): ExposedFiles[] {
     // `fallbackOf` returns the fallback only if it may be served, so it is called twice to
     // recognize a script: a script is refused without `serveScripts` (the first call), and allowed
     // with it (the second).
-    const fallback =
-      option === 'serveScripts' &&
-      !fallbackOf({ fallback: location.fallback }) &&
-      fallbackOf(location)
-    return fallback
-      ? [exposed, { path: posix.join(directory, fallback), matcher: '', except: [] }]
-      : [exposed]
+    const isScript = option === 'serveScripts' && !fallbackOf({ fallback: location.fallback })
+    const fallback = isScript && fallbackOf(location)
+    if (!fallback) return exposed
+    return [exposed, { path: posix.join(directory, fallback), matcher: '', except: [] }]
   })
 }
 

@@ -120,12 +120,14 @@ export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
       explainedReply(reply, api.node.status().featureLevel, () =>
         newPartsOfSpec([SITE], body.spec),
       ),
-    handle: (sites: Sites, request) =>
-      writeSite(sites, request, {
+    handle(sites: Sites, request) {
+      const name = requireSiteName(request)
+      return writeSite(sites, request, {
         ...request.body,
-        name: requireSiteName(request),
+        name,
         spec: parseSpec(request.body.spec),
-      }),
+      })
+    },
   }),
   route(`GET ${SITES_PATH}`, {
     ...COMMON,
@@ -191,7 +193,6 @@ export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
 type SiteRequest = Pick<Request, 'caller' | 'target'>
 
 function parsedName({ target }: SiteRequest): z.ZodSafeParseResult<string> {
-  // `target.key` is the parameter `{name}` of the URL.
   return siteName.safeParse(bufferOf(target.key).toString())
 }
 

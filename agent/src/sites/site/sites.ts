@@ -16,14 +16,13 @@
 
 import { messageOf } from '../../lib/pure/error-message.ts'
 import type { Config } from '../../platform/settings/config.ts'
-import type { ReportedFaults } from '../../types/gateways/serving-status.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Gateways, Reports } from '../compiler/agent/feature.ts'
 import type { Target } from '../model/gateways/progress.ts'
 import { hasApplied } from '../model/gateways/state.ts'
 import { isInMaintenance } from '../model/health/closed.ts'
 import { type SiteFacts, type SiteJudge, siteHealth } from '../model/health/site.ts'
-import { type Backends, streamBackendsOf } from '../model/pools/route.ts'
+import { streamBackendsOf } from '../model/pools/route.ts'
 import type { SiteInfo, SiteStatus } from '../model/sites/api-types.ts'
 import type { SiteCertificates } from '../model/sites/certificate.ts'
 import { siteGateways } from '../model/sites/gateways.ts'
@@ -81,8 +80,6 @@ interface SitesOptions {
   readonly settings: Config['sites']
   readonly storeUrls: StoreUrls
   readonly self: ReadinessOptions['self']
-  /** Returns the health of the sites on this gateway. */
-  ownHealth(): ReportedFaults
 }
 
 export class Sites {
@@ -103,10 +100,10 @@ export class Sites {
   #idsByAlias: Map<string, string> | null = null
 
   constructor(options: SitesOptions) {
-    const { book, gateways, certificates, prober, settings, self, ownHealth } = options
+    const { book, gateways, certificates, prober, settings, self } = options
     this.storeUrls = options.storeUrls
     this.readiness = new Readiness({ sites: this, gateways, self })
-    gateways.ownHealth = ownHealth
+
     this.prober = prober
     this.book = book
     this.#gateways = gateways
@@ -134,11 +131,8 @@ export class Sites {
       const known = this.#reloads.get(name)
       if (known?.site === site) continue
       const version = serverBlockHash(site)
-      this.#reloads.set(name, {
-        site,
-        version,
-        index: known?.version === version ? known.index : index,
-      })
+      const since = known?.version === version ? known.index : index
+      this.#reloads.set(name, { site, version, index: since })
     }
   }
 
@@ -293,11 +287,8 @@ export class Sites {
     const site = storedSite(name, survey.stored)
     if (site === undefined) return null
     const spec = storedSiteToSpec(name, site, survey.stored)
-    return {
-      ...this.statusOf(name, site, survey),
-      spec: mayChange ? spec : maskSecrets(spec),
-      mayChange,
-    }
+    const status = this.statusOf(name, site, survey)
+    return { ...status, spec: mayChange ? spec : maskSecrets(spec), mayChange }
   }
 
   /**
@@ -305,19 +296,16 @@ export class Sites {
    * @throws BadSite
    */
   async nginxText(name: string, site: Site, mayChange: boolean): Promise<string> {
-    if (isStream(site))
-      return streamTakeOverText(name, site, this.settings, await this.#streamBackends(site))
+    if (isStream(site)) {
+      // The backends are those that the compiler would write now.
+      const { rows } = (await this.book.current()).rowsOf(POOL)
+      return streamTakeOverText(name, site, this.settings, streamBackendsOf(site.pool ?? '', rows))
+    }
     try {
       return await siteTextAsync(name, mayChange ? site : maskSecrets(site), this.settings)
     } catch (error) {
       throw new BadSite([{ field: '', message: messageOf(error) }])
     }
-  }
-
-  /** Returns the backends of a TCP or UDP site, as the compiler would write them now. */
-  async #streamBackends({ pool = '' }: Site): Promise<Backends> {
-    const { rows } = (await this.book.current()).rowsOf(POOL)
-    return streamBackendsOf(pool, rows)
   }
 
   /**

@@ -21,7 +21,7 @@ import { changeLines, settingLines } from '../model/sites/command-words.ts'
 import { locationsOf, namesOf } from '../model/sites/parts.ts'
 import { isPoolNameOf } from '../model/sites/pool-names.ts'
 import type { Site, SiteSpec } from '../model/sites/site.ts'
-import { awaitActivation } from './activation.ts'
+import { awaitActivation, probeChangedPools } from './activation.ts'
 import {
   BadSite,
   lastSiteChangeIndex,
@@ -31,9 +31,9 @@ import {
   storedSite,
   storedSiteToSpec,
   throwIfSiteFault,
+  toRuleView,
   withHashedPasswords,
 } from './changes.ts'
-import { probeChangedPools } from './first-probes.ts'
 import { siteGuardRequest } from './guard.ts'
 import { newPartsOf, SITE } from './kind.ts'
 import type { Sites } from './sites.ts'
@@ -104,7 +104,8 @@ export async function writeSite(
     const fault = plan.site && sites.certificates.fault(name, plan.site, author.rights() !== null)
     if (fault !== null) throw new BadSite([fault])
   }
-  const planned = await sites.book.preview(plan.changes, api.node, { ...author, onPlanned })
+  const submission = { changes: plan.changes, node: api.node }
+  const planned = await sites.book.preview({ ...submission, author: { ...author, onPlanned } })
   if (planned.kind === 'refused') checkNamesAndPools(name, spec, stored)
   if (planned.kind !== 'changed') return refusalOf(planned, api)
   const { findings = [] } = planned.counts
@@ -157,15 +158,12 @@ function resultOf(
  */
 function checkNamesAndPools(name: string, spec: SiteSpec | null, stored: StoredRulesByKind): void {
   if (spec === null || spec.off) return
-  const others = [...stored('site').keys()].filter(
-    id => id !== name && !storedSite(id, stored)?.off,
-  )
+  const owners = [...toRuleView(stored).all(SITE)].filter(([id]) => id !== name)
   const errors = namesOf(name, spec).flatMap((hostName, index) => {
-    const other = others.find(id => namesOf(id, storedSite(id, stored) ?? {}).includes(hostName))
+    const [other] = owners.find(([id, site]) => namesOf(id, site).includes(hostName)) ?? []
+    const field = index === 0 ? 'name' : `aliases.${index - 1}`
     const message = `${hostName} is a name of the site ${other}; first remove it from that site`
-    return other === undefined
-      ? []
-      : { field: index === 0 ? 'name' : `aliases.${index - 1}`, message }
+    return other === undefined ? [] : { field, message }
   })
   for (const [prefix, { pool }] of locationsOf(spec)) {
     if (pool === undefined || stored('pool').has(pool) || isPoolNameOf(name, pool)) continue

@@ -1,7 +1,6 @@
 /**
  * Decides which gateways of a rollout's stage count for the stage's verdict, and which edges the
- * leader must replace by other gateways. An edge, a node that follows the log without being a
- * member, may go offline at any time, so a rollout does not wait long for an absent edge.
+ * leader must replace by other gateways. An edge may go offline at any time, so a rollout does not wait long for an absent edge.
  * observer.ts keeps one `Attendance` for each stage. Times are monotonic milliseconds.
  *
  * An edge is "absent" if it does not respond or has not received the change. It is "late" if it
@@ -39,15 +38,12 @@ export class Attendance {
   #absentMs = 0
   #lastCheckedAt: number | null = null
 
-  constructor(
-    { gateways, stage, of: changeType, first }: Stage,
-    isEdge: (node: string) => boolean,
-  ) {
+  constructor({ gateways, stage, of, first }: Stage, isEdge: (node: string) => boolean) {
     const edges = gateways.filter(isEdge).slice(0, WATCHED_EDGES_MAX)
     this.watched = gateways.filter(node => !isEdge(node) || edges.includes(node))
     this.#isFirstStage = stage === 1
     this.#replaceableEdges = new Set(
-      edges.filter(node => stage > 1 || (changeType === 'rules' && node !== first)),
+      edges.filter(node => stage > 1 || (of === 'rules' && node !== first)),
     )
   }
 

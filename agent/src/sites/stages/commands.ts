@@ -5,7 +5,7 @@
  */
 
 import { Argument } from 'commander'
-import { reportChange } from '../../cli/changes.ts'
+import { did, reportChange } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
@@ -101,9 +101,7 @@ export function addRolloutCommands(program: Command): void {
 
 async function showRollout(context: Context, id: number | undefined, options: { wait?: boolean }) {
   const { rollouts, default: clusterDefault } = await readRollouts(context)
-  const found = rollouts.find(listed => (id === undefined ? isUnderWay(listed) : listed.id === id))
-  if (id !== undefined && found === undefined) throw noSuchRollout(id)
-  const selected = found ?? rollouts[0]
+  const selected = chosenRollout(rollouts, id) ?? rollouts[0]
   if (selected === undefined)
     return printResult(context, null, `there has been no rollout; ${defaultText(clusterDefault)}`)
 
@@ -181,7 +179,7 @@ async function setDefault(context: Context, mode: string | undefined, { time }: 
   const after = { staged, seconds: time === undefined ? before.seconds : time / 1000 }
   if (!context.preview)
     await context.client.expect({ ...jsonRequest('PUT', DEFAULT_PATH, after), repeatable: true })
-  const verb = context.preview ? 'would set' : 'set'
+  const verb = did(context, 'set')
   reportChange(context, { json: after, summary: [`${verb} the default: ${defaultText(after)}`] })
 }
 
@@ -193,18 +191,20 @@ async function setDefault(context: Context, mode: string | undefined, { time }: 
  */
 async function findRollout(context: Context, id: number | undefined): Promise<ListedRollout> {
   const { rollouts } = await readRollouts(context)
-  const found = rollouts.find(listed => (id === undefined ? isUnderWay(listed) : listed.id === id))
+  const found = chosenRollout(rollouts, id)
   if (found && context.preview && !isUnderWay(found))
     throw failure(`rollout ${found.id} is ${stateText(found)}`)
   if (found !== undefined) return found
 
-  if (id !== undefined) throw noSuchRollout(id)
   const last = rollouts[0] ? `; rollout ${rollouts[0].id} is ${stateText(rollouts[0])}` : ''
   throw failure(`no rollout is under way${last}`)
 }
 
-function noSuchRollout(id: number): CommandError {
-  return failure(`there is no rollout ${id}; "raft-nginx rollout list" shows the recent rollouts`)
+/** Without an id, returns the rollout that is under way, if there is one. */
+function chosenRollout(rollouts: readonly ListedRollout[], id: number | undefined) {
+  const found = rollouts.find(listed => (id === undefined ? isUnderWay(listed) : listed.id === id))
+  if (found !== undefined || id === undefined) return found
+  throw failure(`there is no rollout ${id}; "raft-nginx rollout list" shows the recent rollouts`)
 }
 
 async function post({ client }: Context, path: string, body: object): Promise<ListedRollout> {

@@ -283,9 +283,7 @@ export class TrafficComparison {
     for (const [subject, series] of [...this.#series].sort(([a], [b]) => rankOf(a) - rankOf(b))) {
       const ending = endings?.get(subject)
       const baselineOf = (side: Side): Sums =>
-        totalOf(
-          [...this.#lastInterval[side].keys()].map(gateway => series.before.get(gateway) ?? []),
-        )
+        totalOf([...this.#lastInterval[side].keys()].map(node => series.before.get(node) ?? []))
       // The evidence is the input of the statistical tests for one subject.
       const evidence: Evidence = {
         seconds: this.#elapsedSeconds - (this.#times[0] ?? 0),
@@ -315,11 +313,8 @@ export class TrafficComparison {
    * gateway has no baseline rate.
    */
   #burstinessOf({ rates }: Series): number {
-    const known = Array.from(
-      this.#lastInterval.changed.keys(),
-      gateway => rates.get(gateway)?.burstiness,
-    )
-    return Math.max(1, ...known.map(burstiness => burstiness ?? Number.POSITIVE_INFINITY))
+    const gateways = [...this.#lastInterval.changed.keys()]
+    return Math.max(1, ...gateways.map(gateway => rates.get(gateway)?.burstiness ?? Infinity))
   }
 
   /** Returns a subject's traffic from `fromAgo` seconds ago until `toAgo` seconds ago. */
@@ -331,11 +326,8 @@ export class TrafficComparison {
     }) as [TrafficWindow, TrafficWindow]
     const between = (side: Side): Sums =>
       last[side].map((count, index) => count - (first[side][index] ?? 0))
-    return {
-      changed: between('changed'),
-      unchanged: between('unchanged'),
-      expected: last.expected - first.expected,
-    }
+    const expected = last.expected - first.expected
+    return { changed: between('changed'), unchanged: between('unchanged'), expected }
   }
 }
 

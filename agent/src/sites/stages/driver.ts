@@ -9,34 +9,26 @@
  * `moves` (moves.ts) writes each transition to the Raft log: `startStage`, `setWaiting`, `complete`
  * (which stores the change) and `withdraw`.
  */
+
 import { setTimeout as pause } from 'node:timers/promises'
-import type { Clock } from '../../lib/os/clock.ts'
 import { namesText } from '../../lib/pure/format.ts'
 import { restoredIndex } from '../../platform/restored.ts'
-import type { NodeApi } from '../../store/api/node-api.ts'
-import type { RuleBook } from '../changes/rule-book.ts'
 import type { Impact, Replay } from '../explain/feature.ts'
 import { isUnderWay, type Progress } from '../model/stages/api-types.ts'
-import type { Trial, Trials } from '../model/stages/trials.ts'
+import type { Trial } from '../model/stages/trials.ts'
 import { SITE } from '../site/feature.ts'
 import { forecastImpacts, intentOf, NO_INTENT, unexpectedRefusals } from './forecast.ts'
-import type { Initiator, Moves } from './moves.ts'
+import type { Initiator, Moves, RolloutServices } from './moves.ts'
 import type { ConditionCheck, Observer, TrafficWatch } from './observer.ts'
 import { conditionOf } from './sample.ts'
 import { streamSubjectsOf } from './sessions.ts'
 import { audiencesOf, chooseFirstStageGateways, stageSizes } from './stages.ts'
 import type { StoredRollout } from './store.ts'
 
-export interface DriverOptions {
-  readonly node: Pick<NodeApi<never, unknown>, 'status'>
-  readonly book: Pick<RuleBook, 'staged' | 'current' | 'all'>
-  readonly trials: Trials | null
+interface DriverOptions extends RolloutServices {
   readonly replay: Replay | null
   readonly moves: Moves
   readonly observer: Observer
-  readonly clock: Pick<Clock, 'now' | 'clusterMs'>
-  /** Returns the members and edges of a group, or all of them for null. */
-  gatewaysIn(group: string | null): string[]
   /** Returns the rollouts and the trial push, as this member has applied them. */
   read(): Promise<{ readonly all: readonly StoredRollout[]; readonly trial: Trial | null }>
 }
@@ -119,10 +111,8 @@ export class Driver {
     // `serving` has the gateways that can take part in a stage, the best suited first.
     const { serving } = await observer.rank(rollout, others)
     if (isNextLast && serving.length === 0) return moves.complete(rollout, remark, by)
-    const nextGateways = [...gateways, ...serving].slice(
-      0,
-      isNextLast ? LAST_STAGE_MAX : stages[stage],
-    )
+    const size = isNextLast ? LAST_STAGE_MAX : stages[stage]
+    const nextGateways = [...gateways, ...serving].slice(0, size)
     return moves.startStage(rollout, { gateways: nextGateways, stages, stage: stage + 1 })
   }
 
@@ -131,13 +121,13 @@ export class Driver {
    * checks again without a pause.
    */
   async #checkAll(): Promise<boolean> {
-    const { book, moves, read, gatewaysIn } = this.#options
+    const { book, moves, read } = this.#options
     const { all: rollouts, trial } = await read()
     // The book is read last, so that `book.staged` has the change of a rollout that has just begun.
     await book.current()
     // If a trial push has just begun and has no rollout yet, create one for it.
     if (trial?.state === 'running' && !rollouts.some(rollout => rollout.trial === trial.id))
-      return moves.adoptTrial(trial, rollouts, gatewaysIn(null).length)
+      return moves.adoptTrial(trial, rollouts)
 
     const updates = rollouts.map(rollout => {
       if (isUnderWay(rollout)) return this.#checkRollout(rollout, rollouts, trial)
@@ -185,28 +175,20 @@ export class Driver {
    */
   async #startFirstStage(rollout: StoredRollout): Promise<boolean> {
     const { book, moves, observer, clock } = this.#options
-    const refusal = unexpectedRefusals(
-      await this.#cachedForecast(rollout),
-      rollout.expect,
-      book.staged,
-    )
+    const impacts = await this.#cachedForecast(rollout)
+    const refusal = unexpectedRefusals(impacts, rollout.expect, book.staged)
     if (refusal !== null) return moves.withdraw(rollout, refusal, null)
 
     // `unfit` says why the other gateways cannot take part, and `gateways` counts all affected
     // gateways.
-    const { serving, unfit, gateways } = await observer.rank(
-      rollout,
-      this.#affectedGateways(rollout),
-    )
+    const affected = this.#affectedGateways(rollout)
+    const { serving, unfit, gateways } = await observer.rank(rollout, affected)
     const first = await this.#firstStageGateways(rollout, serving)
     const stages = stageSizes(gateways, first.length)
     if (first.length > 0) return moves.startStage(rollout, { gateways: first, stages, stage: 1 })
 
-    if (
-      rollout.state === 'waiting' ||
-      clock.clusterMs() < rollout.startedAt + FIRST_STAGE_SEARCH_MS
-    )
-      return false
+    const isEarly = clock.clusterMs() < rollout.startedAt + FIRST_STAGE_SEARCH_MS
+    if (rollout.state === 'waiting' || isEarly) return false
     const causes = unfit.slice(0, 3).join('; ') || 'its group is empty'
     return moves.setWaiting(rollout, `no gateway can take the first stage (${causes})`)
   }
@@ -272,7 +254,7 @@ export class Driver {
     // rollout's record usually has the same index, but the record's index grows when the rollout is
     // set to `waiting`.
     const index = Math.min(rollout.index, this.#options.book.staged.current?.index ?? Infinity)
-    const goal = { index, conditionOf: this.#conditionCheckOf(rollout, index) }
+    const conditionOf = this.#conditionCheckOf(rollout, index)
 
     const { book, observer } = this.#options
     // The intent lists the differences in traffic that the change is obviously meant to cause.
@@ -283,7 +265,7 @@ export class Driver {
     )
 
     const streams = streamSubjectsOf(book.staged, book.all(SITE))
-    const watchSettings = { ...goal, intent, impacts, streams, isTakenOver }
+    const watchSettings = { index, conditionOf, intent, impacts, streams, isTakenOver }
     const watch = await observer.watch(rollout, others, rollouts, watchSettings)
     this.#watches.set(id, { stage, watch })
     return watch

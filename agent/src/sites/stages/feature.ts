@@ -37,7 +37,7 @@ export const ROLLOUTS: Feature<Rollouts, Needs> = {
   routes: ROLLOUT_ROUTES,
   start(agent, { rules: book, traffic, ...rest }) {
     const { engine } = agent
-    // Rollouts are off unless the state machine is the key-value store (`keys`).
+    // Rollouts are off unless the engine is the key-value store (`keys`).
     if (engine.kind !== 'keys' || book === null || traffic === null) return null
     return new Rollouts(agent, { ...rest, book, traffic, feed: engine.changes })
   },

@@ -52,19 +52,13 @@ export async function forecastImpacts(
   }
   // These are the stored sites whose requests the change may affect.
   const sites = replay.sitesToReplay(changes)
-  const tlsChecks = changes
-    .filter(
-      ({ kind, id, before, after }) => kind === SITE.name && before && after && sites.includes(id),
-    )
-    .map(change => poolsWithoutTls(change.id, change as Record<'before' | 'after', Site>, poolOf))
-
+  const ofSites = changes.filter(({ kind, id }) => kind === SITE.name && sites.includes(id))
+  const tlsChecks = ofSites.map(({ id, before, after }) =>
+    before && after ? poolsWithoutTls(id, { before, after }, poolOf) : [],
+  )
   const [withoutTls, backendFaults] = await Promise.all([
     Promise.all(tlsChecks),
-    tcpBackendFaults(
-      changes.filter(({ kind, id }) => kind === SITE.name && sites.includes(id)),
-      before,
-      poolOf,
-    ),
+    tcpBackendFaults(ofSites, before, poolOf),
   ])
   return replay.run(changes, sites, withoutTls.flat(), backendFaults)
 }

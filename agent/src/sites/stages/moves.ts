@@ -12,14 +12,14 @@
  * `adoptTrial` and `closeTrial` copy that state to the rollout's record.
  */
 
-import type { Clock } from '../../lib/os/clock.ts'
-import type { Logger } from '../../lib/pure/logger.ts'
 import { recordChange } from '../../platform/history/record.ts'
-import { commit, type RecordNode, WriteFailed } from '../../platform/records.ts'
+import { commit, WriteFailed } from '../../platform/records.ts'
+import type { Operation } from '../../store/api/kv/transaction.ts'
 import { authorText } from '../../types/change-words.ts'
 import { BY_THE_CLUSTER, type Origin } from '../../types/changes.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { RuleWriteResult } from '../changes/rule-writer.ts'
+import type { Agent } from '../feature.ts'
 import type { Trial, Trials } from '../model/stages/trials.ts'
 import { withdrawalText } from '../model/stages/words.ts'
 import { ALL_TRAFFIC } from './comparison.ts'
@@ -32,12 +32,12 @@ import {
   withdrawalCount,
 } from './store.ts'
 
-export interface MovesOptions {
-  readonly node: RecordNode
-  readonly book: Pick<RuleBook, 'staged'>
+/** What the parts of a rollout on the leader have in common. */
+export interface RolloutServices extends Pick<Agent, 'node' | 'clock' | 'logger' | 'gather'> {
+  readonly book: RuleBook
   readonly trials: Trials | null
-  readonly clock: Pick<Clock, 'clusterMs'>
-  readonly logger: Logger
+  /** Returns the members and edges of a group, or all of them for null. */
+  gatewaysIn(group: string | null): string[]
 }
 
 /** The person who asks for a transition, or null if the leader makes the transition by itself. */
@@ -50,9 +50,9 @@ const REASON_CHARS_MAX = 1_000
  * has changed since it was read, and throws `WriteFailed` if the write to the Raft log fails.
  */
 export class Moves {
-  readonly #options: MovesOptions
+  readonly #options: RolloutServices
 
-  constructor(options: MovesOptions) {
+  constructor(options: RolloutServices) {
     this.#options = options
   }
 
@@ -84,10 +84,7 @@ export class Moves {
    */
   async complete(rollout: StoredRollout, remark: string, by: Initiator): Promise<boolean> {
     if (rollout.trial !== undefined) return this.#finishTrial(rollout, null, remark, by)
-    const recordUpdate = updateOperation(
-      rollout,
-      await this.endFields(rollout, 'completed', remark, by),
-    )
+    const recordUpdate = await this.ending(rollout, 'completed', remark, by)
     const written = await this.#options.book.staged.commit(rollout.id, [recordUpdate])
     // Only the result of a refused write has the field `why`.
     if (!('why' in written)) return succeeded(written)
@@ -96,22 +93,12 @@ export class Moves {
 
   async withdraw(rollout: StoredRollout, reason: string, by: Initiator): Promise<boolean> {
     if (rollout.trial !== undefined) return this.#finishTrial(rollout, reason, '', by)
-    const recordUpdate = updateOperation(
-      rollout,
-      await this.endFields(rollout, 'withdrawn', reason, by),
-    )
+    const recordUpdate = await this.ending(rollout, 'withdrawn', reason, by)
     return succeeded(await this.#options.book.staged.drop(rollout.id, [recordUpdate]))
   }
 
-  /**
-   * Creates the rollout for a trial push that has begun.
-   * @param gatewayCount the number of gateways in the fleet
-   */
-  adoptTrial(
-    trial: Trial,
-    earlier: readonly StoredRollout[],
-    gatewayCount: number,
-  ): Promise<boolean> {
+  /** Creates the rollout for a trial push that has begun. */
+  adoptTrial(trial: Trial, earlier: readonly StoredRollout[]): Promise<boolean> {
     const { operations } = planCreation(earlier, {
       of: 'files',
       trial: trial.id,
@@ -126,7 +113,7 @@ export class Moves {
       pools: [],
       needs: [[ALL_TRAFFIC]],
       needsReload: true,
-      stages: [1, gatewayCount],
+      stages: [1, this.#options.gatewaysIn(null).length],
       gateways: [trial.node],
       seconds: trial.healthyForMs / 1000,
       probes: trial.probes,
@@ -147,13 +134,8 @@ export class Moves {
     // leader (null). The initiator is `BY_ANOTHER_CHANGE` if a request has withdrawn the push
     // (`withdrawnBy` is set), or if a later push has replaced it (`trial` is null).
     const initiator = by ?? (trial && trial.withdrawnBy === undefined ? null : BY_ANOTHER_CHANGE)
-    const ending = await this.endFields(
-      rollout,
-      isPromoted ? 'completed' : 'withdrawn',
-      reason,
-      initiator,
-    )
-    return commit(this.#options.node, [updateOperation(rollout, ending)])
+    const state = isPromoted ? 'completed' : 'withdrawn'
+    return commit(this.#options.node, [await this.ending(rollout, state, reason, initiator)])
   }
 
   /**
@@ -166,23 +148,24 @@ export class Moves {
     return (await recordChange(this.#options.node, draft, [recordUpdate])) !== null
   }
 
-  /** Returns the fields that change in the record of a rollout when it ends. */
-  async endFields(
+  /** Returns the operation that ends a rollout's record. */
+  async ending(
     rollout: StoredRollout,
     state: 'completed' | 'withdrawn',
     reason: string,
     by: Initiator,
-  ): Promise<Partial<RolloutRecord>> {
+  ): Promise<Operation> {
     const { node, clock } = this.#options
     const endedBy = by && (by === BY_ANOTHER_CHANGE ? 'another change' : authorText(by.author))
     const common = { state, reason: oneLine(reason), endedBy, endedAt: clock.clusterMs() }
-    if (state === 'completed') return { ...common, stage: Math.max(1, rollout.stages.length) }
+    if (state === 'completed')
+      return updateOperation(rollout, { ...common, stage: Math.max(1, rollout.stages.length) })
 
     const withdrawals = withdrawalCount(await readRollouts(node)) + (by === null ? 1 : 0)
     // `withdrawals` counts the leader's own withdrawals, for the metrics. `unlogged` has the author
     // of a withdrawal that is not in the change history yet. When the leader's job sees that field,
     // it calls `logWithdrawal`.
-    return { ...common, withdrawals, unlogged: by ?? BY_THE_CLUSTER }
+    return updateOperation(rollout, { ...common, withdrawals, unlogged: by ?? BY_THE_CLUSTER })
   }
 
   /**

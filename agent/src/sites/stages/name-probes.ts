@@ -15,6 +15,7 @@ import type { Json } from '../../lib/pure/json-type.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Site } from '../model/sites/site.ts'
 import type { Signal } from '../model/stages/api-types.ts'
+import { SITE } from '../site/feature.ts'
 import { ProbeSchedule, type SiteProbes, type Target } from '../traffic/feature.ts'
 import type { Regression } from './statistics.ts'
 
@@ -113,7 +114,6 @@ interface Run {
  */
 const BUDGET = { urgent: 20, failing: 10, routine: 2, restMs: 5_000 }
 const ROUND_MS_MIN = 500
-const SITE_KIND = 'site'
 
 export class NameProbes {
   readonly #options: Options
@@ -166,8 +166,8 @@ export class NameProbes {
   #startRun(rolloutId: number): Run {
     const { book, node, siteProbes } = this.#options
     const { listeners, failures } = siteProbes
-    const targets = book.staged.idsOf(SITE_KIND).flatMap(name => {
-      const site = this.#siteBefore(name)
+    const targets = book.staged.idsOf(SITE.name).flatMap(name => {
+      const site = book.staged.before(`${SITE.name}/${name}`) as Site | null
       // The site must have existed, been switched on, and had this gateway in its group.
       const wasServed = site !== null && !site.off && book.groups.isIn(node, site.group)
       return wasServed ? listeners.targetsOf(name, site) : []
@@ -184,10 +184,5 @@ export class NameProbes {
 
     const failedBefore = new Set(failures.map(({ target }) => target.url))
     return { id: rolloutId, targets, schedule, failedBefore, sites: null }
-  }
-
-  /** Returns a site as it was before the staged change. */
-  #siteBefore(id: string): Site | null {
-    return this.#options.book.staged.before(`${SITE_KIND}/${id}`) as Site | null
   }
 }

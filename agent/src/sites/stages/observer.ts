@@ -11,16 +11,13 @@
  * gateway's report on its rules. `gather` is the service that sends queries to members and edges.
  */
 
-import type { Clock } from '../../lib/os/clock.ts'
 import { parseHostPort } from '../../lib/os/sockets.ts'
-import type { Gather } from '../../platform/gather/gather.ts'
 import {
   byRole,
   type GatewayRequest,
   type Outcome,
   type Query,
 } from '../../platform/gather/topic.ts'
-import type { MemberStatus, NodeApi } from '../../store/api/node-api.ts'
 import { reasonLines } from '../../types/gateways/progress-text.ts'
 import type { Impact } from '../explain/feature.ts'
 import type { Condition } from '../model/stages/trials.ts'
@@ -29,6 +26,7 @@ import { Attendance } from './attendance.ts'
 import { STEP_SECONDS } from './baseline-rate.ts'
 import { TrafficComparison, type TrafficReading } from './comparison.ts'
 import type { Intent } from './forecast.ts'
+import type { RolloutServices } from './moves.ts'
 import { nameVerdict } from './name-probes.ts'
 import { StatusCollector } from './outcomes.ts'
 import { type OutcomeSides, PathComparison, RedirectTargets } from './path-comparison.ts'
@@ -47,10 +45,7 @@ import {
 } from './stages.ts'
 import type { StoredRollout } from './store.ts'
 
-export interface ObserverOptions {
-  readonly gather: Gather
-  readonly node: Pick<NodeApi<never, unknown>, 'status'>
-  readonly clock: Pick<Clock, 'now' | 'clusterMs'>
+interface ObserverOptions extends RolloutServices {
   /** Returns the sample of this node's own gateway, for the rollout with this id. */
   own(id: number, spans: readonly Span[], askedAt: number): Promise<Sample>
   /** On an edge, returns how well the edge suits a stage (stages.ts). */
@@ -77,11 +72,18 @@ export type ConditionCheck = (
   knownFaults: ReadonlySet<string>,
 ) => Condition | Promise<Condition>
 
-/** The state that the gateways of a stage must reach. */
-interface Goal {
+/** What a stage's watch needs to know about the change. */
+interface WatchedChange {
   /** The log index of the staged rules. */
   readonly index: number
   readonly conditionOf: ConditionCheck
+  /** The differences in traffic that the change is meant to cause. */
+  readonly intent: Intent
+  /** The predicted effects on recent requests. */
+  readonly impacts: readonly Impact[]
+  readonly streams: StreamSubjects
+  /** Whether an earlier leader has begun the stage. */
+  readonly isTakenOver: boolean
 }
 
 const SAMPLE_TIMEOUT_MS = 2_000
@@ -172,9 +174,7 @@ export class Observer {
       ),
     )
     const edgeRanking = rankingOf(edges, rollout.id)
-    const samples = members.map(
-      memberResponse => [memberResponse.nodes[0], sampleOrReason(memberResponse)] as const,
-    )
+    const samples = members.map(each => [each.nodes[0], sampleOrReason(each)] as const)
 
     if (this.#oldFaults.id !== rollout.id) this.#oldFaults = { id: rollout.id, faults: new Set() }
     for (const response of samplesOf(new Map(samples), nodes))
@@ -190,10 +190,7 @@ export class Observer {
     // Collect the reasons of the members that cannot take part.
     const unfit = samples
       .filter(([node]) => !serving.includes(node))
-      .map(
-        ([node, response]) =>
-          `${node}: ${typeof response === 'string' ? response : 'no nginx applies rules'}`,
-      )
+      .map(([node, why]) => `${node}: ${typeof why === 'string' ? why : 'no nginx applies rules'}`)
     const membersWithNginx = samples.filter(
       ([, response]) => typeof response === 'string' || response.rules?.hasNginx,
     )
@@ -205,9 +202,7 @@ export class Observer {
   }
 
   /**
-   * Begins to watch the rollout's current stage. `intent` has the differences in traffic that the
-   * change is meant to cause, and `impacts` has its predicted effects on recent requests.
-   * `isTakenOver` says that an earlier leader has begun the stage.
+   * Begins to watch the rollout's current stage.
    * @param others the candidates for the control group: affected gateways that are in no rollout
    * @param earlier all rollouts. The traffic during a withdrawn rollout is left out of the
    * baseline.
@@ -216,19 +211,9 @@ export class Observer {
     rollout: StoredRollout,
     others: readonly string[],
     earlier: readonly StoredRollout[],
-    {
-      intent,
-      impacts,
-      streams,
-      isTakenOver,
-      ...goal
-    }: Goal & {
-      readonly intent: Intent
-      readonly impacts: readonly Impact[]
-      readonly streams: StreamSubjects
-      readonly isTakenOver: boolean
-    },
+    change: WatchedChange,
   ): Promise<TrafficWatch> {
+    const { intent, impacts, streams, isTakenOver } = change
     // `attendance` decides which gateways of the stage are watched, and which absent edges must be
     // replaced.
     const attendance = new Attendance(rollout, node => this.#options.gather.roleOf(node) === 'edge')
@@ -240,11 +225,8 @@ export class Observer {
 
     // Read the baseline of both groups.
     const spans = baselineSpans(rollout, earlier)
-    const baselineSamples = await this.fetchSamples(
-      rollout,
-      [...attendance.watched, ...controls],
-      spans,
-    )
+    const compared = [...attendance.watched, ...controls]
+    const baselineSamples = await this.fetchSamples(rollout, compared, spans)
     const baseline = new Map(
       Array.from(baselineSamples, ([node, response]) => {
         const readings = typeof response === 'string' ? [] : response.readings
@@ -280,7 +262,7 @@ export class Observer {
     const hasOldFaults = isLastStage(rollout) && this.#oldFaults.id === rollout.id
     const oldFaults = hasOldFaults ? [...this.#oldFaults.faults] : []
     const options = { rollout, controls, stage, redirects, oldFaults, from, attendance }
-    return new TrafficWatch(this, { ...options, ...goal })
+    return new TrafficWatch(this, { ...options, ...change })
   }
 
   /**
@@ -294,13 +276,12 @@ export class Observer {
     node: string,
     response: Sample | string | undefined,
   ): Promise<GatewayProber | null | undefined> {
-    const member = this.#member(node)
+    const member = this.#options.node.status().members.find(({ id }) => id === node)
     if (member === undefined) return this.#edgeProberFor(rollout, node)
 
     // A sample's `sites` has the address and the ports at which the gateway serves sites.
     const sites = rollout.of === 'rules' && typeof response === 'object' ? response.sites : null
-    const host =
-      (member?.role === 'voter' && sites?.address) || parseHostPort(member?.address ?? '')?.host
+    const host = (member.role === 'voter' && sites?.address) || parseHostPort(member.address)?.host
     return host ? createGatewayProber({ node, host, ports: sites }) : null
   }
 
@@ -311,13 +292,9 @@ export class Observer {
       response?.probes?.[rollout.probes.indexOf(url)] ?? 'no result'
     return response && { node, resultOf }
   }
-
-  #member(id: string): MemberStatus | undefined {
-    return this.#options.node.status().members.find(member => member.id === id)
-  }
 }
 
-interface TrafficWatchOptions extends Goal {
+interface TrafficWatchOptions extends WatchedChange {
   readonly attendance: Attendance
   readonly rollout: StoredRollout
   readonly controls: readonly string[]
@@ -361,16 +338,12 @@ export class TrafficWatch {
     const samples = await this.#observer.fetchSamples(rollout, [...watched, ...controls], spans)
 
     // Find out which gateways run the change, and which of them count for the verdict.
-    const knownFaults = new Set([
-      ...this.#options.oldFaults,
-      ...samplesOf(samples, controls).flatMap(response => siteFaults(response, rollout.sites)),
-    ])
-    const allConditions = await Promise.all(
-      watched.map(
-        async node =>
-          [node, await conditionOf(node, samples.get(node) ?? '', knownFaults)] as const,
-      ),
-    )
+    const controlSamples = samplesOf(samples, controls)
+    const controlFaults = controlSamples.flatMap(response => siteFaults(response, rollout.sites))
+    const knownFaults = new Set([...this.#options.oldFaults, ...controlFaults])
+    const conditionAt = async (node: string) =>
+      [node, await conditionOf(node, samples.get(node) ?? '', knownFaults)] as const
+    const allConditions = await Promise.all(watched.map(conditionAt))
     const counted = attendance.countedGateways(
       allConditions.flatMap(([node, { kind }]) => (kind === 'loading' ? node : [])),
     )
@@ -380,13 +353,10 @@ export class TrafficWatch {
     const gateways = isLastStage(rollout) && responding.length > 0 ? responding : counted
 
     // `rules.latest` is the log index of the newest rules that a gateway has received.
-    const upToDate = samplesOf(samples, watched).filter(
-      ({ rules }) => (rules?.latest ?? 0) >= index,
-    )
-    this.overdue = attendance.trackOverdueEdges(
-      watched.filter(node => upToDate.every(response => response.node !== node)),
-      now,
-    )
+    const hasReceived = (node: string): boolean =>
+      samplesOf(samples, [node]).some(({ rules }) => (rules?.latest ?? 0) >= index)
+    const absent = watched.filter(node => !hasReceived(node))
+    this.overdue = attendance.trackOverdueEdges(absent, now)
 
     // Add the new traffic to the comparisons.
     const changed = readingsOf(samples, gateways)
@@ -411,11 +381,7 @@ export class TrafficWatch {
       })
     const running = conditions.flatMap(([node, { kind }]) => (kind === 'running' ? node : []))
     // Check whether a host name of a changed site has become unreachable.
-    const names = nameVerdict(
-      samplesOf(samples, running),
-      samplesOf(samples, controls),
-      rollout.expect,
-    )
+    const names = nameVerdict(samplesOf(samples, running), controlSamples, rollout.expect)
 
     const state: StageState = {
       conditions: new Map(conditions),
@@ -486,12 +452,8 @@ export function candidateOf(
   // Other gateways are preferred to the leader, and to a gateway that already has problems serving
   // the rollout's sites.
   const isUnfit = isLeader || siteFaults(response, sites).length > 0
-  return {
-    node: response.node,
-    reading: response.readings[0] ?? {},
-    seconds: RECENT_SECONDS,
-    isUnfit,
-  }
+  const { node, readings } = response
+  return { node, reading: readings[0] ?? {}, seconds: RECENT_SECONDS, isUnfit }
 }
 
 /** Returns the samples of those nodes that have responded. */

@@ -196,9 +196,8 @@ export class StatusCollector {
     const requests = this.#seen.filter(
       request => request.signal === signal && matches(key, request),
     )
-    const byFrequency = [...groupBy(requests, ({ status }) => status)].sort(
-      ([, a], [, b]) => b.length - a.length,
-    )
+    const byStatus = groupBy(requests, ({ status }) => status)
+    const byFrequency = [...byStatus].sort(([, a], [, b]) => b.length - a.length)
     if (byFrequency[0] === undefined) return finding
 
     const [commonestStatus] = byFrequency[0]

@@ -193,9 +193,8 @@ export class PathComparison {
     for (const key of this.#series.keys()) {
       // regression.ts tests the totals of a site.
       if (siteOf(key) === key || this.#isAllGood(key)) continue
-      for (const window of WINDOW_SECONDS.map(seconds => this.#window(key, seconds)).filter(
-        worksWithoutChange,
-      )) {
+      const windows = WINDOW_SECONDS.map(seconds => this.#window(key, seconds))
+      for (const window of windows.filter(worksWithoutChange)) {
         const signal = STATUS_SIGNALS.find(
           signal =>
             isWorse(window, signal) &&
@@ -262,13 +261,9 @@ export class PathComparison {
     const site = siteOf(key)
     const pathKey = isPath(key) ? key : `${site} /*`
     const prefix = pathKey.replace(/\*$/, '')
-    const below =
-      pathKey === prefix
-        ? []
-        : [...this.#series.keys()].filter(otherKey => otherKey.startsWith(prefix))
-    return [prefix, ...below].some(otherKey =>
-      this.#intended(site, otherKey.slice(site.length + 1)).includes(signal),
-    )
+    const keys = pathKey === prefix ? [] : [...this.#series.keys()]
+    const paths = [prefix, ...keys.filter(other => other.startsWith(prefix))]
+    return paths.some(path => this.#intended(site, path.slice(site.length + 1)).includes(signal))
   }
 
   /**
@@ -300,13 +295,8 @@ export class PathComparison {
   #window(key: string, lengthSeconds: number): Window {
     const { before = pairOf(this.#baseline, key), steps: all = [] } = this.#series.get(key) ?? {}
     const steps = all.filter(({ at }) => at > this.#elapsedSeconds - lengthSeconds)
-    return {
-      key,
-      seconds: Math.min(lengthSeconds, this.#elapsedSeconds),
-      steps,
-      before,
-      now: totalOf(steps),
-    }
+    const seconds = Math.min(lengthSeconds, this.#elapsedSeconds)
+    return { key, seconds, steps, before, now: totalOf(steps) }
   }
 
   /**
@@ -353,16 +343,12 @@ function isPath(key: string): boolean {
 
 /** Adds up windows that cover the same seconds. */
 function sumOfWindows(key: string, windows: readonly Window[]): Window {
-  const steps = groupBy(
-    windows.flatMap(window => window.steps),
-    ({ at }) => at,
-  )
+  const all = windows.flatMap(({ steps }) => steps).sort((a, b) => a.at - b.at)
+  const byTime = groupBy(all, ({ at }) => at)
   return {
     key,
     seconds: windows[0]?.seconds ?? 0,
-    steps: Array.from(steps, ([at, pairs]) => ({ at, ...totalOf(pairs) })).sort(
-      (a, b) => a.at - b.at,
-    ),
+    steps: Array.from(byTime, ([at, pairs]) => ({ at, ...totalOf(pairs) })),
     before: totalOf(windows.map(({ before }) => before)),
     now: totalOf(windows.map(({ now }) => now)),
   }
@@ -518,22 +504,16 @@ export class RedirectTargets {
   regression(): Regression | null {
     for (const [key, outcomes] of this.#outcomes) {
       for (const signal of this.#signals) {
-        const changed = { part: outcomes[OUTCOME_INDEX[signal]], whole: requestsOf(outcomes) }
+        const changed = shareOf(signal, outcomes)
         if (confidenceInterval(changed).low <= FAILURE_RATE_MAX) continue
-
         const figures = differenceText({
           words: SIGNAL_PHRASES[signal],
           seconds: this.#seconds,
           changed,
-          unchanged: null,
-          before: null,
         })
         const [site, path] = key.split(' ')
-        return {
-          signal,
-          key,
-          text: `site ${site}: the change redirects to ${path}, where ${figures}`,
-        }
+        const text = `site ${site}: the change redirects to ${path}, where ${figures}`
+        return { signal, key, text }
       }
     }
     return null

@@ -151,15 +151,15 @@ function trafficStopIn(evidence: Evidence): Regression | null {
   // A shorter time without traffic is enough if the change itself removes the site or its HTTPS.
   const windowSeconds = isEnding ? [3, 6, 9] : [6, 9]
   for (const seconds of windowSeconds.filter(length => length <= evidence.seconds)) {
-    const { changed, unchanged, expected } = evidence.window(seconds, 0)
+    const window = evidence.window(seconds, 0)
+    const { changed, unchanged, expected } = window
     const expectsTraffic = isEnding
       ? expected >= EXPECTED_MIN
       : expected >= EXPECTED_MIN * burstiness && non4xxCount(unchanged) > 0
     // When nginx hangs, visitors give up and are logged with 499. So the traffic counts as stopped
     // even if there are a few 4xx responses.
     const hasStopped = non4xxCount(changed) === 0 && countOf(changed, 'requests') < expected / 2
-    if (expectsTraffic && hasStopped)
-      return lostRequestsFinding({ changed, unchanged, expected }, seconds)
+    if (expectsTraffic && hasStopped) return lostRequestsFinding(window, seconds)
   }
   return null
 }
@@ -293,10 +293,8 @@ function usualShareOf(
 ): number {
   if (hasEnoughRequests(now.unchanged)) {
     const baselineGap = fractionOf(shareOf(before.changed)) - fractionOf(shareOf(before.unchanged))
-    return (
-      estimate(shareOf(now.unchanged)) +
-      (hasEnoughRequests(before.changed) ? Math.max(0, baselineGap) : 0)
-    )
+    const allowedGap = hasEnoughRequests(before.changed) ? Math.max(0, baselineGap) : 0
+    return estimate(shareOf(now.unchanged)) + allowedGap
   }
 
   // The control group has too few requests, so the baseline of the changed gateways is added to the
@@ -348,8 +346,6 @@ function findingOf(measure: Measure, now: Sides, before: Sides, seconds: number)
   const shareIfEnough = (sums: Sums): Share | null =>
     hasEnoughRequests(sums) ? shareOf(sums) : null
   const shares = { unchanged: shareIfEnough(now.unchanged), before: shareIfEnough(before.changed) }
-  return {
-    signal,
-    text: differenceText({ words, seconds, changed: shareOf(now.changed), ...shares }),
-  }
+  const text = differenceText({ words, seconds, changed: shareOf(now.changed), ...shares })
+  return { signal, text }
 }

@@ -126,47 +126,35 @@ export class Rollouts {
       return { all: this.known, trial }
     })
 
-    const moves = new Moves({ node, book, trials, clock, logger })
+    const services = { node, book, trials, clock, logger, gather, gatewaysIn }
+    const moves = new Moves(services)
     const observer = new Observer({
-      node,
-      clock,
-      gather,
+      ...services,
       own: (id, spans, askedAt) => this.sample(id, spans, askedAt),
       ownStanding: question => this.#ownScoreOrReason(question),
       // `peers.send` is null if the agents do not authenticate each other.
       token: () => (peers.send === null ? this.token : null),
     })
     this.#moves = moves
-    this.driver = new Driver({
-      node,
-      book,
-      trials,
-      replay,
-      moves,
-      observer,
-      clock,
-      gatewaysIn,
-      read: this.#read,
-    })
+    this.driver = new Driver({ ...services, replay, moves, observer, read: this.#read })
     // The rule book asks the stager at each write whether the write goes out in stages.
-    book.staged.stager = createStager({ node, book, moves, clock, gatewaysIn })
+    book.staged.stager = createStager(services, moves)
   }
 
   start(): Cancel {
     const { node, clock, logger } = this.#agent
-    const stops = [
-      startClusterJob({
-        name: 'rollouts',
-        node,
-        clock,
-        logger,
-        isWanted: () => this.driver.hasWork(),
-        run: ({ signal }) => this.driver.run(signal),
-      }),
-      onBeat(REFRESH_MS, () => void this.#read().catch(messageOf)),
-    ]
+    const stopJob = startClusterJob({
+      name: 'rollouts',
+      node,
+      clock,
+      logger,
+      isWanted: () => this.driver.hasWork(),
+      run: ({ signal }) => this.driver.run(signal),
+    })
+    const stopRefreshing = onBeat(REFRESH_MS, () => void this.#read().catch(messageOf))
     return () => {
-      for (const stop of stops) stop()
+      stopJob()
+      stopRefreshing()
     }
   }
 
@@ -208,10 +196,8 @@ export class Rollouts {
     const ports = rollout.of === 'rules' ? sites : null
     const { resultOf } = createGatewayProber({ node, host: sites.address ?? '127.0.0.1', ports })
     const results = await Promise.all(rollout.probes.map(resultOf))
-    return {
-      ...sample,
-      probes: results.map(result => (typeof result === 'string' ? result.slice(0, 500) : result)),
-    }
+    const probes = results.map(each => (typeof each === 'string' ? each.slice(0, 500) : each))
+    return { ...sample, probes }
   }
 
   /**

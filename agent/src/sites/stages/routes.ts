@@ -115,10 +115,7 @@ export const ROLLOUT_ROUTES: readonly RouteOf<Rollouts>[] = [
     summary: 'Set whether changes of sites, pools and rules go out in stages by default.',
     body: { schema: stagingDefault },
     reply: { description: 'The stored default.', schema: stagingDefault },
-    responses: {
-      ...THROUGH_GATEWAY,
-      ...NO_LEADER,
-    },
+    responses: { ...THROUGH_GATEWAY, ...NO_LEADER },
     examples: [{ name: 'at once', body: { staged: false, seconds: STAGE_SECONDS }, status: 200 }],
     handle: (_: Rollouts, request) => setDefault(request),
   }),

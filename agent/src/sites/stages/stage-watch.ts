@@ -135,9 +135,8 @@ export class StageJudge {
     const suspicion = this.#note === NO_REGRESSION ? this.comparison.suspectedRegression() : null
     const currentNote = suspicion ? `possible harm: ${suspicion.text}` : this.#note
     const isExplained = this.#restartReason === null || this.#restartReason === currentNote
-    const note = isExplained
-      ? currentNote
-      : `${currentNote} (the stage has restarted: ${this.#restartReason})`
+    const note =
+      currentNote + (isExplained ? '' : ` (the stage has restarted: ${this.#restartReason})`)
     return { watchedSeconds, note, ...this.comparison.figures() }
   }
 

@@ -5,50 +5,32 @@
  * chooses the rollout's gateways later.
  */
 
-import type { Clock } from '../../lib/os/clock.ts'
 import { forEachInTurns } from '../../lib/os/turns.ts'
 import { namesText } from '../../lib/pure/format.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { firstFault } from '../../platform/http/route.ts'
-import type { RecordReader } from '../../platform/records.ts'
 import { authorText, outlineOf } from '../../types/change-words.ts'
 import type { ChangedObject } from '../../types/changes.ts'
 import { STAGING_HEADER } from '../../types/staging-header.ts'
 import { BadRule, splitName } from '../changes/plan/validation.ts'
-import type { RuleBook } from '../changes/rule-book.ts'
 import type { Author } from '../changes/rule-writer.ts'
-import type { RuleEdits, StagedWrite, Stager } from '../changes/staging/staged.ts'
+import type { RuleEdits, Stager } from '../changes/staging/staged.ts'
 import { isWildcard } from '../model/host-names.ts'
 import { isHuge } from '../model/network.ts'
 import type { CommonFields } from '../model/rules/api-types.ts'
 import type { RuleKind, RuleView } from '../model/rules/kind.ts'
 import { namesOf } from '../model/sites/parts.ts'
-import type { Site } from '../model/sites/site.ts'
 import { type Staging, staging } from '../model/stages/api-types.ts'
+import { SITE } from '../site/feature.ts'
 import { ALL_TRAFFIC, SUBJECTS_MAX } from './comparison.ts'
-import { BY_ANOTHER_CHANGE, type Moves } from './moves.ts'
-import {
-  planCreation,
-  type RolloutRecord,
-  readDefault,
-  readRollouts,
-  updateOperation,
-} from './store.ts'
-
-export interface StagerOptions {
-  readonly node: RecordReader
-  readonly book: RuleBook
-  readonly moves: Moves
-  /** Returns the members and edges of a group, or all of them for null. */
-  gatewaysIn(group: string | null): string[]
-  readonly clock: Pick<Clock, 'clusterMs'>
-}
+import { BY_ANOTHER_CHANGE, type Moves, type RolloutServices } from './moves.ts'
+import { planCreation, type RolloutRecord, readDefault, readRollouts } from './store.ts'
 
 /** An error lists at most this many gateways. */
 const CHOICES_MAX = 20
 
-export function createStager(options: StagerOptions): Stager<Author> {
-  const { node, book, moves, clock } = options
+export function createStager(options: RolloutServices, moves: Moves): Stager<Author> {
+  const { node, book, clock } = options
   return {
     // Returns the new rollout, or null if the write goes to all gateways at once.
     async begin(write) {
@@ -60,7 +42,7 @@ export function createStager(options: StagerOptions): Stager<Author> {
       const clusterDefault = await readDefault(node)
       if (!(requested.staged ?? clusterDefault.staged)) return null
 
-      checkStaging(options, requested, write)
+      checkStaging(options.gatewaysIn(write.group), requested, author)
       const { seconds = clusterDefault.seconds, probes = [], expect = [], first } = requested
       // The record starts without stages and gateways. `findAffectedTraffic` adds the sites and
       // pools whose traffic the rollout must watch.
@@ -86,14 +68,7 @@ export function createStager(options: StagerOptions): Stager<Author> {
     // Returns the operations that update the rollout's record.
     async overtaken({ id }, why) {
       const rollout = (await readRollouts(node)).find(stored => stored.id === id)
-      return rollout
-        ? [
-            updateOperation(
-              rollout,
-              await moves.endFields(rollout, 'withdrawn', why, BY_ANOTHER_CHANGE),
-            ),
-          ]
-        : []
+      return rollout ? [await moves.ending(rollout, 'withdrawn', why, BY_ANOTHER_CHANGE)] : []
     },
   }
 }
@@ -118,13 +93,9 @@ function requestedStagingOf({ staging: text }: Author): Staging {
  * Checks `--stage-first` and `--stage-probe`.
  * @throws BadRule
  */
-function checkStaging(
-  { gatewaysIn }: StagerOptions,
-  { first, probes = [] }: Staging,
-  { group, author }: StagedWrite<Author>,
-): void {
-  if (first !== undefined && !gatewaysIn(group).includes(first)) {
-    const choice = namesText(gatewaysIn(group), 0, CHOICES_MAX)
+function checkStaging(gateways: string[], { first, probes = [] }: Staging, author: Author): void {
+  if (first !== undefined && !gateways.includes(first)) {
+    const choice = namesText(gateways, 0, CHOICES_MAX)
     throw new BadRule(`the change cannot begin on ${first}; choose one of ${choice}`)
   }
 
@@ -204,9 +175,8 @@ class SubjectCollector {
   #isEverywhere = false
 
   constructor(rules: Rules) {
-    const kind = rules.kinds.find(({ name }) => name === 'site')
-    for (const [id, site] of kind ? rules.all(kind) : [])
-      for (const name of namesOf(id, site as Site)) this.#siteIdByName.set(name, id)
+    for (const [id, site] of rules.all(SITE))
+      for (const name of namesOf(id, site)) this.#siteIdByName.set(name, id)
   }
 
   /** @param isKept false if the write deletes the rule. A deleted pool needs no traffic. */

@@ -14,6 +14,7 @@ import type { RuleEdits } from '../changes/staging/staged.ts'
 import type { Rollout } from '../model/stages/api-types.ts'
 import { countOf } from '../traffic/feature.ts'
 import { ALL_TRAFFIC, REQUESTS_MIN, type TrafficReading } from './comparison.ts'
+import type { RolloutRecord } from './store.ts'
 
 /** A gateway that could take part in a stage. */
 export interface Candidate {
@@ -41,12 +42,7 @@ interface ScoredGateway {
   readonly score: readonly number[]
 }
 
-interface StageSettings {
-  /** Lists of sites and pools. Each list must get enough requests in total during a stage. */
-  readonly needs: readonly (readonly string[])[]
-  /** How long a stage is watched. */
-  readonly seconds: number
-}
+type StageSettings = Pick<RolloutRecord, 'needs' | 'seconds'>
 
 /**
  * The middle stage has at most this many gateways, because the rollout's record lists them by name.

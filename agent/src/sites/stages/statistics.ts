@@ -117,16 +117,16 @@ interface Difference {
   readonly seconds: number
   readonly changed: Share
   /** The share at the gateways without the change. Null if these gateways had too few requests. */
-  readonly unchanged: Share | null
+  readonly unchanged?: Share | null
   /** The share before the change. Null if there were too few requests. */
-  readonly before: Share | null
+  readonly before?: Share | null
 }
 
 /** Such as `12 % of 250 requests in 30 s failed, and 0.4 % at unchanged gateways`. */
 export function differenceText({ words, seconds, changed, unchanged, before }: Difference): string {
   const changedText = `${percent(changed)} of ${changed.whole} requests in ${Math.round(seconds)} s ${words}`
-  if (unchanged !== null) return `${changedText}, and ${percent(unchanged)} at unchanged gateways`
-  return before === null ? changedText : `${changedText}, and ${percent(before)} before`
+  if (unchanged) return `${changedText}, and ${percent(unchanged)} at unchanged gateways`
+  return before ? `${changedText}, and ${percent(before)} before` : changedText
 }
 
 function percent(share: Share): string {

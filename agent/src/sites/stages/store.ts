@@ -98,25 +98,14 @@ export function planCreation(
   draft: Omit<RolloutRecord, InitialFields>,
 ): { readonly id: number; readonly operations: Operation[] } {
   const id = (earlier[0]?.id ?? 0) + 1
-  const initial = {
-    id,
-    state: 'running',
-    endedAt: null,
-    stage: 1,
-    reason: '',
-    endedBy: null,
-  } as const
+
   const expired = earlier
     .slice(ROLLOUTS_KEPT - 1)
     .filter(rollout => !isUnderWay(rollout) && !rollout.unlogged)
-  const record = { ...draft, ...initial, withdrawals: withdrawalCount(earlier), index: 0 }
-  return {
-    id,
-    operations: [
-      updateOperation(record, {}),
-      ...expired.map(rollout => ROLLOUTS.delete(`${rollout.id}`)),
-    ],
-  }
+  const initial = { state: 'running', endedAt: null, stage: 1, reason: '', endedBy: null } as const
+  const record = { ...draft, id, ...initial, withdrawals: withdrawalCount(earlier), index: 0 }
+  const deletions = expired.map(rollout => ROLLOUTS.delete(`${rollout.id}`))
+  return { id, operations: [updateOperation(record, {}), ...deletions] }
 }
 
 /** Returns how many rollouts the leader has ever withdrawn by itself. */

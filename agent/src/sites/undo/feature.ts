@@ -41,7 +41,7 @@ export const HISTORY: Feature<Service, Needs> = {
   routes: HISTORY_ROUTES,
   start(agent, { rules, others }) {
     const { engine, node, clock, logger } = agent
-    // The history is off unless the state machine is the key-value store (`keys`).
+    // The history is off unless the engine is the key-value store (`keys`).
     if (engine.kind !== 'keys' || rules === null) return null
 
     const changeLogger = new ChangeLogger(node, logger, clock.clusterMs())

@@ -130,9 +130,8 @@ export class History {
     for (let number = 0; number < parts.count; number++) {
       const part = await PARTS.get(this.#node, `${parts.id}/${number}`)
       if (part === null) throw new NotInHistory(`the history no longer has change ${change.number}`)
-      yield JSON.parse(
-        unpack('deflate', part.bytes, UNPACKED_PART_BYTES_MAX).toString(),
-      ) as RecordedObject[]
+      const json = unpack('deflate', part.bytes, UNPACKED_PART_BYTES_MAX)
+      yield JSON.parse(json.toString()) as RecordedObject[]
     }
   }
 

@@ -175,7 +175,7 @@ export class Reverter {
     const reverts = { marks: targets.marks, ...others }
     const author = { ...authorWithChecks(httpRequest, guards, isPreview), reverts }
     const written = isPreview
-      ? await this.#book.preview(plan.changes, api.node, author)
+      ? await this.#book.preview({ changes: plan.changes, node: api.node, author })
       : await this.#book.writeAll(plan.changes, api.node, author)
     if (written.kind === 'refused') throw new CannotRevert(written.why)
     if (written.kind !== 'changed') throw new RevertRefused(writeFailureResponse(written, api))

@@ -27,9 +27,8 @@ import { authorText, titleOf } from '../../types/change-words.ts'
 import { reasonOf } from './fold.ts'
 import { History } from './reader.ts'
 
-export type RetentionLimits = Readonly<
-  Record<LaneName, { readonly bytes: number; readonly days: number }>
->
+type Limit = { readonly bytes: number; readonly days: number }
+export type RetentionLimits = Readonly<Record<LaneName, Limit>>
 
 export const RETENTION_LIMITS: RetentionLimits = {
   people: { bytes: 64 * 2 ** 20, days: 90 },
@@ -61,7 +60,12 @@ export async function trimHistory(
   for (const name of LANES) {
     for (;;) {
       const { head, index } = await readHead(node)
-      const { lane, operations } = await planDeletions(new History(node, head), name, nowMs, bounds)
+      const { lane, operations } = await planDeletions(
+        new History(node, head),
+        name,
+        nowMs,
+        bounds[name],
+      )
       if (operations.length === 0) break
       operations.push(HEAD.set('', { ...head, [name]: lane }, { ifIndex: index }))
       await commit(node, operations)
@@ -83,13 +87,8 @@ export async function trimHistory(
  * Plans the deletion of a lane's oldest changes. The size limit never drops the newest change,
  * because somebody may want to undo that change.
  */
-async function planDeletions(
-  history: History,
-  name: LaneName,
-  nowMs: number,
-  bounds: RetentionLimits,
-) {
-  const { bytes, days } = bounds[name]
+async function planDeletions(history: History, name: LaneName, nowMs: number, limit: Limit) {
+  const { bytes, days } = limit
   const operations: Operation[] = []
   let lane: Lane = history.head[name]
   while (operations.length < OPERATIONS_MAX) {

@@ -37,15 +37,12 @@ export function visibilityOf(request: Request, kinds: readonly RuleKind[]): Visi
     const kind = kinds.find(candidate => candidate.name === name)
     return kind ? rights.readAccess(kind) : 'none'
   }
-  return {
-    ofKind,
-    sees(object) {
-      const extent = ofKind(object.kind)
-      return extent === 'some' && rights
-        ? mayAccess(kinds, rights, 'read', object)
-        : extent === 'all'
-    },
+  const sees: Visibility['sees'] = object => {
+    const extent = ofKind(object.kind)
+    if (extent !== 'some' || rights === null) return extent === 'all'
+    return mayAccess(kinds, rights, 'read', object)
   }
+  return { ofKind, sees }
 }
 
 /** Returns who has sent the request, and a test of whether that caller may read or write a key. */

@@ -219,16 +219,9 @@ class FileReader {
     const first = this.entries.get(name)
     const isRepeated =
       value.is === 'empty' && JSON.stringify(first?.fields) === JSON.stringify(fields)
-    if (first === undefined)
-      this.entries.set(name, {
-        section,
-        id: id.data,
-        givenId: key,
-        misplaced,
-        fields,
-        given,
-        lineOf: path => reader.lineOf(path),
-      })
+    const lineOf = (path: string): number => reader.lineOf(path)
+    const entry = { section, id: id.data, givenId: key, misplaced, fields, given, lineOf }
+    if (first === undefined) this.entries.set(name, entry)
     else if (!isRepeated) reader.refuse('', `is given twice, also in line ${first.lineOf('')}`)
   }
 
@@ -270,11 +263,8 @@ function checkBackends(id: string, site: SiteSpec, reader: TypedReader): void {
   // The locations are the site itself and each of its `paths`, with a prefix such as `paths.0.`.
   for (const [prefix, location] of locationsOf(site)) {
     // `location` is undefined for one of the site's `paths` that could not be read.
-    const { data } = siteSpec.safeParse({
-      to: location?.to,
-      backup: location?.backup,
-      protocol: location?.protocol,
-    })
+    const { to, backup, protocol } = { ...location }
+    const { data } = siteSpec.safeParse({ to, backup, protocol })
     try {
       if (data?.to) planSite(id, data, () => new Map())
     } catch (error) {
@@ -344,11 +334,8 @@ function misplacedField(
 
   // Some fields accept any word as their value. A valid value is then weak evidence that the field
   // was meant, so the result is not certain.
-  const acceptsAnyWord = isValidField(section, {
-    key,
-    line,
-    value: { is: 'text', text: 'app', line, size: 1 },
-  })
+  const anyWord: Tree = { is: 'text', text: 'app', line, size: 1 }
+  const acceptsAnyWord = isValidField(section, { key, line, value: anyWord })
   const { name } = section.kind
   const { short = 'name' } = section.shape
   return {

@@ -73,12 +73,8 @@ export function fileSections(kinds: readonly RuleKind[]): Section[] {
 }
 
 function sectionOf(kind: RuleKind): Section {
-  const {
-    topKey = null,
-    idField = 'name',
-    schema = kind.schema,
-    short = {},
-  } = OVERRIDES_BY_KIND[kind.name] ?? {}
+  const overrides = OVERRIDES_BY_KIND[kind.name] ?? {}
+  const { topKey = null, idField = 'name', schema = kind.schema, short = {} } = overrides
 
   const { $schema: _, $defs = {}, ...root } = z.toJSONSchema(schema, { io: 'input' })
   const shape = resolveRefs(root, $defs)

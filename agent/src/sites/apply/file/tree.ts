@@ -76,15 +76,15 @@ const ADVICE: Partial<Record<Yaml.ErrorCode, string>> = {
  * misread.
  */
 export async function readTrees(text: string, mistakes: Mistake[]): Promise<Tree[]> {
+  const refuse = (line: number, message: string): [] => {
+    mistakes.push({ line, text: message })
+    return []
+  }
   // Refuse control characters, and the stand-ins themselves.
   const [forbidden] = text.matchAll(/[\ufdd0-\ufdd2]|[^\P{Cc}\t\n]/gu)
   if (forbidden) {
     const line = text.slice(0, forbidden.index).split('\n').length
-    mistakes.push({
-      line,
-      text: `has the control character ${quoted(forbidden[0])}; is it a text file?`,
-    })
-    return []
+    return refuse(line, `has the control character ${quoted(forbidden[0])}; is it a text file?`)
   }
 
   const { default: yaml } = await import('yaml')
@@ -98,8 +98,7 @@ export async function readTrees(text: string, mistakes: Mistake[]): Promise<Tree
     })
   } catch (error) {
     if (!(error instanceof YamlBeyondLimit)) throw error
-    mistakes.push({ line: error.line, text: error.message })
-    return []
+    return refuse(error.line, error.message)
   }
   const lineAt = (offset: number): number => lineCounter.linePos(offset).line
 
@@ -112,18 +111,13 @@ export async function readTrees(text: string, mistakes: Mistake[]): Promise<Tree
     if (!isFollowUp) errors.set(lineAt(error.pos[0]), error)
   }
   for (const [line, { code, message }] of errors)
-    mistakes.push({
-      line,
-      text: ADVICE[code] ?? `invalid YAML or JSON: ${withoutStandIns(message)}`,
-    })
+    refuse(line, ADVICE[code] ?? `invalid YAML or JSON: ${withoutStandIns(message)}`)
   if (errors.size > 0) return []
 
   const builder = new TreeBuilder(yaml, lineAt, mistakes)
   const trees = documents.map(({ contents }) => builder.build(contents, 1, 0))
   if (sizeOf(trees) <= VALUES_MAX) return trees
-  const limit = thousands(VALUES_MAX)
-  mistakes.push({ line: 1, text: `with its anchors, the file has more than ${limit} values` })
-  return []
+  return refuse(1, `with its anchors, the file has more than ${thousands(VALUES_MAX)} values`)
 }
 
 /** Cleans up the text for the parser, without changing line numbers. */

@@ -65,11 +65,7 @@ export class ChangeJournal {
     }
 
     const hasMore = names.length === countMax
-    return {
-      cursor: `${this.#epoch} ${hasMore ? lastRead : this.#lastNumber}`,
-      isReset,
-      names,
-      hasMore,
-    }
+    const next = `${this.#epoch} ${hasMore ? lastRead : this.#lastNumber}`
+    return { cursor: next, isReset, names, hasMore }
   }
 }

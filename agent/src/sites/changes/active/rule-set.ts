@@ -5,9 +5,7 @@
  *
  * The name of a rule is `kind/id`, such as `deny/192.0.2.1`.
  *
- * Here, a rule is active if it is stored, and neither switched off nor expired. A function that
- * returns `Work` is a long computation that can pause at each `yield`. The yielded number estimates
- * the cost of the last step.
+ * Here, a rule is active if it is stored, and neither switched off nor expired.
  */
 
 import { messageOf } from '../../../lib/pure/error-message.ts'
@@ -176,13 +174,8 @@ export class RuleSet implements RuleView {
     if (changed.size === 0) return ids
 
     const added = [...changed.keys()].filter(id => rules.stored.has(id))
-    rules.listed = {
-      ids: ids
-        .filter(id => !changed.has(id))
-        .concat(added)
-        .sort(),
-      changed: new Set(),
-    }
+    const kept = ids.filter(id => !changed.has(id))
+    rules.listed = { ids: kept.concat(added).sort(), changed: new Set() }
     return rules.listed.ids
   }
 
@@ -252,11 +245,9 @@ export class RuleSet implements RuleView {
     const rule = parseRule(kind, id, record.json())
     if (!rule.off) this.#active.set(kind, id, rule)
     this.#rulesOfKind(kind).stored.set(id, { rule, index: record.index })
-    if (rule.expires !== undefined) this.#expireAt(`${kind.name}/${id}`, Date.parse(rule.expires))
-  }
-
-  #expireAt(name: string, atMs: number): void {
-    this.#expiries.set(name, atMs)
+    if (rule.expires === undefined) return
+    const atMs = Date.parse(rule.expires)
+    this.#expiries.set(`${kind.name}/${id}`, atMs)
     this.nextExpiryMs = Math.min(this.nextExpiryMs, atMs)
   }
 

@@ -6,6 +6,7 @@
 
 import { did, differences } from '../../../cli/changes.ts'
 import type { Context } from '../../../cli/context.ts'
+import { timeText } from '../../../lib/os/clock.ts'
 import { countOf, firstLines, LINES_MAX } from '../../../lib/pure/format.ts'
 import { harmlessLine } from '../../../lib/pure/harmless.ts'
 import type { CommonFields, PlannedChange, RulesChanged } from '../../model/rules/api-types.ts'
@@ -54,9 +55,9 @@ export function changeSummaryLines(
   }
 
   const shown = isLong ? changed.slice(0, LINES_MAX) : planned
+  const ruleLines = shown.map(lineOf).filter(line => line !== '')
   const lines = [
-    ...shown.map(lineOf).filter(line => line !== ''),
-    ...(isLong && changed.length > LINES_MAX ? [`and ${changed.length - LINES_MAX} more`] : []),
+    ...firstLines(ruleLines, LINES_MAX, isLong ? changed.length - shown.length : 0),
     ...(isLong ? [totalsLine(context, planned)] : []),
     ...firstLines(notes),
   ]
@@ -135,9 +136,4 @@ function flattenField([name, value]: [string, unknown]): [string, string][] {
   }
   if (value.some(element => typeof element === 'object')) return [[name, JSON.stringify(value)]]
   return value.length === 0 ? [] : [[name, value.join(' ')]]
-}
-
-/** Removes the milliseconds from an ISO time. */
-function timeText(time: string): string {
-  return time.replace(/\.\d+/, '')
 }

@@ -91,14 +91,9 @@ export async function confirmChanges(
   // With `isLastWriteOnly`, it is enough that this write fits into nginx's memory, even if earlier
   // rules do not. With `ignoresBackends`, the wait does not include reloads for changed backends.
   const change = { versions, isLastWriteOnly: hasWritten && !isImport, ignoresBackends, pools }
-  const firstReportMs =
-    ignoresBackends && !isImport ? FIRST_REPORT_TIMEOUT_MS : context.client.timeoutMs
-
-  const { hasEdges } = await confirmOnMembers(context, change, {
-    hasWritten,
-    isImport,
-    firstReportMs,
-  })
+  const isQuick = ignoresBackends && !isImport
+  const firstReportMs = isQuick ? FIRST_REPORT_TIMEOUT_MS : context.client.timeoutMs
+  const hasEdges = await confirmOnMembers(context, change, { hasWritten, isImport, firstReportMs })
 
   const checkFiles = () => confirmReloaded(context, reloadChanges, versions)
   // The membership kinds are labels and groups.
@@ -115,10 +110,8 @@ export async function confirmChanges(
   const needsReload = reloadChanges.length > 0 || (await mayMoveSites())
   const nodes = await regroupedGateways(context, changes, versions)
   // A policy says how long to wait, and which gateways that are behind fail the command.
-  const policy = withTimeout(
-    reloadChanges.length > 0 ? POLICIES.rulesInFiles : POLICIES.rules,
-    isImport ? IMPORT_MS : 0,
-  )
+  const base = reloadChanges.length > 0 ? POLICIES.rulesInFiles : POLICIES.rules
+  const policy = withTimeout(base, isImport ? IMPORT_MS : 0)
   await confirmWithEdges(context, { ...change, nodes, needsReload }, policy, checkFiles)
 }
 
@@ -132,12 +125,13 @@ interface WaitOptions {
 /**
  * Prints warnings about the gateways. In a cluster without edges it also waits for the members, and
  * fails if one of them does not apply the change in time.
+ * @returns whether the cluster has edges
  */
 async function confirmOnMembers(
   context: Context,
   change: AwaitedChange,
   { hasWritten, isImport, firstReportMs }: WaitOptions,
-): Promise<{ readonly hasEdges: boolean }> {
+): Promise<boolean> {
   const warnings: string[] = []
   const warnOfError = (error: unknown): null => {
     warnings.push(`stored, but the state of the gateways is unknown: ${messageOf(error)}`)
@@ -161,7 +155,7 @@ async function confirmOnMembers(
   if (!hasWritten && !isImport) warnings.push(...rolloutWarnings(fleet))
   if (!context.json) printWarnings(context, warnings)
   if (outcome !== null) requireActiveOnMembers(outcome)
-  return { hasEdges }
+  return hasEdges
 }
 
 /**
@@ -212,15 +206,6 @@ function ownGatewayWarnings(
   return problem === ''
     ? []
     : [`stored, but this agent's nginx does not have all rules: ${problem}`]
-}
-
-/**
- * Returns a warning if a rollout is still running. A user may try to cancel a rollout by applying
- * the previous file again. The command then prints "unchanged", but the rollout goes on.
- */
-function rolloutWarnings(fleet: FleetRules | undefined): string[] {
-  if (fleet?.rollout === undefined) return []
-  return [`rollout ${fleet.rollout} is still running; "raft-nginx rollout abort" ends it`]
 }
 
 /**
@@ -278,12 +263,8 @@ export async function awaitFindingsAfterReload(
 ): Promise<MemberFindings> {
   const slowClient = client.with({ timeoutMs: client.timeoutMs + FINDINGS_MS })
   const read = () => slowClient.get<MemberFindings>(FINDINGS_PATH + (query && `?${query}`))
-  return waitFor({
-    first: await read(),
-    read,
-    waitMs: ({ isReloading }) => (isReloading ? RELOAD_MS : 0),
-    pollMs: POLL_MS,
-  })
+  const waitMs = ({ isReloading }: MemberFindings): number => (isReloading ? RELOAD_MS : 0)
+  return waitFor({ first: await read(), read, waitMs, pollMs: POLL_MS })
 }
 
 /**
@@ -333,9 +314,8 @@ async function findingLines(
   )
   return results.flatMap(({ node, lack: whyNotLoaded, findings }) => {
     const relevant = findings?.filter(({ topic }) => topics.includes(topic)) ?? []
-    return [whyNotLoaded, ...relevant.map(findingText)]
-      .filter(Boolean)
-      .map(text => `${node}: ${text}`)
+    const texts = [whyNotLoaded, ...relevant.map(findingText)]
+    return texts.filter(Boolean).map(text => `${node}: ${text}`)
   })
 }
 
@@ -376,4 +356,10 @@ export function ownGatewayProblem(report: GatewayReport | null, memory: RuleList
   // there are no rules.
   const hasNoSites = report.compiler === 'running' && ['stored', 'none'].includes(report.state)
   return hasNoSites && report.reload === 'manual' ? NO_SITES : obstacleOf(report)
+}
+
+/** A user may apply the previous file again to cancel a rollout. That changes nothing, and the rollout goes on. */
+function rolloutWarnings(fleet: FleetRules | undefined): string[] {
+  if (fleet?.rollout === undefined) return []
+  return [`rollout ${fleet.rollout} is still running; "raft-nginx rollout abort" ends it`]
 }

@@ -131,20 +131,15 @@ export async function importRules(
   if (existing === null) return printResult(context, changesOf(rules), `valid rules: ${rules.size}`)
 
   // These rules of the same source are no longer in the file, and are removed.
-  const outdated = existing
-    .filter(
-      ({ id, rule: { source } }) =>
-        source !== undefined && source === options.source && !rules.has(id),
-    )
-    .map(({ id }) => ({ kind, id, rule: null }))
+  const ofSource = existing.filter(
+    ({ rule: { source } }) => source !== undefined && source === options.source,
+  )
+  const outdated = ofSource.flatMap(({ id }) => (rules.has(id) ? [] : { kind, id, rule: null }))
 
   // An import never switches a rule back on, and --count-only never turns an active rule into a
   // count-only rule (`dryRun`).
-  const untouchedIds = new Set(
-    existing
-      .filter(({ rule }) => rule.off || (options.countOnly && !rule.dryRun))
-      .map(({ id }) => id),
-  )
+  const untouched = existing.filter(({ rule }) => rule.off || (options.countOnly && !rule.dryRun))
+  const untouchedIds = new Set(untouched.map(({ id }) => id))
 
   const rulesToWrite = importer.arrange(rules, existing)
   const changes = [...changesOf(rulesToWrite), ...outdated]
@@ -163,14 +158,9 @@ export async function importRules(
     ? null
     : massRemoval({ ...importer, entries }, allowedChanges, existing, options.source)
   if (loss !== null) await confirmLosses(context, [loss], '--allow-removal')
-  const changeOptions = {
-    existing,
-    notes,
-    // The leader must refuse to extend a group's rule to all gateways, unless `--group all` is
-    // given.
-    guards: { severities: groupGuardSeverities(allowedChanges) },
-  }
-  await changeRules(context, allowedChanges, changeOptions)
+  // The leader must refuse to extend a group's rule to all gateways, unless `--group all` is given.
+  const guards = { severities: groupGuardSeverities(allowedChanges) }
+  await changeRules(context, allowedChanges, { existing, notes, guards })
 }
 
 /**
@@ -296,10 +286,8 @@ function checkEntries(
       const first = rules.get(id)
       const rule = checked({ ...defaults, ...entry.rule })
 
-      const entryWarnings = [
-        ...(entry.warning ? [entry.warning] : []),
-        ...ruleWarnings(kind, id, rule),
-      ]
+      const entryWarnings = ruleWarnings(kind, id, rule)
+      if (entry.warning) entryWarnings.unshift(entry.warning)
       if (options.isStrict && entryWarnings.length > 0) throw new Error(entryWarnings[0])
       warnings.push(...entryWarnings.map(warning => `${entry.place}: ${warning}`))
       rules.set(id, first === undefined ? rule : checked(importer.combine(first, rule)))
@@ -311,9 +299,6 @@ function checkEntries(
   }
 
   dropRows(rules, entryOfRule, refusedRows)
-  return {
-    rules,
-    warnings,
-    faults: [...faults, ...checkAgainstEachOther(kind, rules, entryOfRule)],
-  }
+  faults.push(...checkAgainstEachOther(kind, rules, entryOfRule))
+  return { rules, warnings, faults }
 }

@@ -7,6 +7,7 @@ import { InvalidArgumentError } from 'commander'
 import type { Command } from '../../../cli/command.ts'
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
+import { timeText } from '../../../lib/os/clock.ts'
 import { clusterClock } from '../../../lib/os/cluster-clock.ts'
 import { parseDays } from '../../../lib/pure/duration.ts'
 import { firstLines } from '../../../lib/pure/format.ts'
@@ -77,16 +78,9 @@ export async function printRules(context: Context, query: Query): Promise<void> 
   const order = ({ rule: { order: place = 0 } }: ListedRule) => Number(place)
   rules.sort((a, b) => a.kind.localeCompare(b.kind) || order(a) - order(b))
   const rows = rules.map(({ kind, id, rule, summary, hits }) => {
-    const expires = rule.expires?.replace(/\.\d+/, '') ?? '-'
-    return [
-      kind,
-      id,
-      rule.group ? `${summary} (group ${rule.group})` : summary,
-      ruleMode(rule),
-      String(hits),
-      expires,
-      rule.reason ?? '',
-    ]
+    const expires = rule.expires === undefined ? '-' : timeText(rule.expires)
+    const text = rule.group ? `${summary} (group ${rule.group})` : summary
+    return [kind, id, text, ruleMode(rule), String(hits), expires, rule.reason ?? '']
   })
   const table = formatTable([['KIND', 'ID', 'RULE', 'MODE', 'HITS', 'EXPIRES', 'REASON'], ...rows])
   printResult(context, rules, rules.length === 0 ? 'no rules' : table)

@@ -75,11 +75,8 @@ async function buildLocalPlan(
     .map(change => ({ ...change, id: parseId(kindNamed(kinds, change.kind), change.id) }))
 
   const rights = preview ? await fetchTokenRights(context) : null
-  const listed = await withGroups(
-    context,
-    normalized,
-    existing ?? (await readRulesForPlan(context, normalized)),
-  )
+  const touched = existing ?? (await readRulesForPlan(context, normalized))
+  const listed = await withGroups(context, normalized, touched)
   // A preview should fail if the token may not read one of the rules. A listing would silently omit
   // that rule, so request each rule by its id, which the agent refuses.
   for (const { kind, id } of rights ? normalized.slice(0, SINGLE_READS_MAX) : [])
@@ -145,12 +142,9 @@ async function readRulesForPlan(
     (touched.has(name) && (changes.length > SINGLE_READS_MAX || (preview && reviewer)))
   const kindsReadInFull = new Set(ruleKinds.filter(isReadInFull).map(({ name }) => name))
 
-  const queries: Query[] = [
-    ...[...kindsReadInFull].map(kind => ({ kind })),
-    ...changes
-      .filter(({ kind }) => !kindsReadInFull.has(kind))
-      .map(({ kind, id }) => ({ kind, id })),
-  ]
+  const singles = changes.filter(({ kind }) => !kindsReadInFull.has(kind))
+  const queries: Query[] = [...kindsReadInFull].map(kind => ({ kind }))
+  queries.push(...singles.map(({ kind, id }) => ({ kind, id })))
   if (hasBackends) queries.push({ kind: 'registered' })
   return (await Promise.all(queries.map(query => listIfAllowed(context, query)))).flat()
 }

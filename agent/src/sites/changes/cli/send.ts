@@ -6,7 +6,7 @@
 
 import { randomUUID } from 'node:crypto'
 import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
-import { CommandError, EXIT } from '../../../cli/command-error.ts'
+import { CommandError, EXIT, unsettled } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { Answer } from '../../../cli/endpoint.ts'
 import {
@@ -105,10 +105,8 @@ async function post<Reply>(
   throw await explainedError(context, responseError(response), newParts)
 }
 
-function warnAndBuildResult(
-  { checks }: Context,
-  { findings, changes, ...counts }: RulesChanged,
-): AcceptedChange {
+function warnAndBuildResult({ checks }: Context, reply: RulesChanged): AcceptedChange {
+  const { findings, changes, ...counts } = reply
   checks.warn(counts.warnings)
   return { counts, findings, planned: changes }
 }
@@ -151,21 +149,13 @@ async function sendImport(
   for (let part = 0; ; part++) {
     const isLast = part >= batches.length - 1
     // After the last batch, each further request has no changes and only asks for the result.
-    const body = {
-      ...common,
-      part: Math.min(part, batches.length),
-      changes: batches[part] ?? [],
-      isLast,
-    }
+    const changes = batches[part] ?? []
+    const body = { ...common, part: Math.min(part, batches.length), changes, isLast }
     const reply = await post<ImportProgress>(context, IMPORTS_PATH, body).catch(error => {
       // `EXIT.unsettled` means that the outcome of the request is unknown.
       if (!(error instanceof CommandError) || error.exitCode !== EXIT.unsettled) throw error
       const consequence = isLast ? 'Either all changes were made, or none.' : 'Nothing was changed.'
-      throw new CommandError(
-        error.exitCode,
-        `${error.message}\n${consequence} Run the command again.`,
-        null,
-      )
+      throw unsettled(`${error.message}\n${consequence} Run the command again.`)
     })
 
     if (reply.counts !== undefined) return warnAndBuildResult(context, reply.counts)

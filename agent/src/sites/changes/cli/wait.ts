@@ -111,11 +111,8 @@ export async function awaitVerdict(
   })
 
   const addDuration = (behind: Behind) => withDuration(behind, performance.now() - startedAt)
-  return {
-    ...outcome,
-    behind: outcome.behind.map(addDuration),
-    failures: outcome.failures.map(addDuration),
-  }
+  const behind = outcome.behind.map(addDuration)
+  return { ...outcome, behind, failures: outcome.failures.map(addDuration) }
 }
 
 /**
@@ -142,12 +139,10 @@ export async function readMemberReports(
   firstMs: number,
 ): Promise<ReportSource> {
   const read = async (timeoutMs: number): Promise<FleetRules> => {
+    const reading = client.with({ timeoutMs }).get<FleetRules>(GATEWAYS_PATH)
     const [fleet, fullReport] = await Promise.all([
       readMembersWithoutMemory({ client }),
-      client
-        .with({ timeoutMs })
-        .get<FleetRules>(GATEWAYS_PATH)
-        .catch(() => null),
+      reading.catch(() => null),
     ])
     const known = new Set(fleet.gateways.map(({ node }) => node))
     const others = (fullReport?.gateways ?? []).filter(
@@ -218,11 +213,10 @@ export function behindGatewayLines(behind: readonly NodesBehind[]): string[] {
 
 /** Returns warnings about members that do not respond. Such members do not fail the command. */
 export function unreachableWarnings({ behind }: Verdict): string[] {
-  return behind
-    .filter(({ obstacle }) => obstacle === 'unreachable')
-    .flatMap(({ nodes, why }) =>
-      nodes.map(node => `${node} has not applied the change yet: ${why}`),
-    )
+  const unreachable = behind.filter(({ obstacle }) => obstacle === 'unreachable')
+  return unreachable.flatMap(({ nodes, why }) =>
+    nodes.map(node => `${node} has not applied the change yet: ${why}`),
+  )
 }
 
 export function printWarnings({ stderr }: Pick<Context, 'stderr'>, lines: readonly string[]): void {

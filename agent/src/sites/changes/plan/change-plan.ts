@@ -32,6 +32,7 @@ import {
   checkRawFields,
   FeatureLevelTooLow,
   kindNamed,
+  mergedFields,
   parseId,
   parseRule,
   ruleWarnings,
@@ -125,23 +126,11 @@ export class ChangePlan implements RuleView {
     const old = (this.writes.has(name) ? this.writes.get(name) : stored?.rule) ?? undefined
     const rule = change.rule && this.#ruleAfter(kind, { ...change, id }, old)
     if (rule) this.#checkRightsToNew(this.#rights, kind, id, rule)
-    if (!this.isRestoring) this.#noteWarnings(kind, id, rule, old)
-    this.#put(kind, id, rule, old)
-  }
-
-  /**
-   * Collects a rule's warnings. Warnings that the stored rule already has are left out, because
-   * strict mode would otherwise refuse every edit of that rule.
-   */
-  #noteWarnings(
-    kind: RuleKind,
-    id: string,
-    rule: CommonFields | null,
-    old: CommonFields | undefined,
-  ): void {
-    const found = ruleWarnings(kind, id, rule)
+    // Strict mode would refuse every edit of a rule if its old warnings counted.
+    const found = this.isRestoring ? [] : ruleWarnings(kind, id, rule)
     const known = found.length > 0 ? ruleWarnings(kind, id, old && { ...old, off: false }) : []
     this.warnings.push(...found.filter(warning => !known.includes(warning)))
+    this.#put(kind, id, rule, old)
   }
 
   /**
@@ -274,10 +263,8 @@ export class ChangePlan implements RuleView {
     if (!rule || this.featureLevel >= featureLevelOf(THIS_RELEASE)) return
     const part = newestPart(kind.newParts?.(rule, id) ?? [])
     if (part === undefined || this.featureLevel >= featureLevelOf(part.since)) return
-    throw new FeatureLevelTooLow(
-      featureLevelOf(part.since),
-      withRuleName(kind, id, needsUpgrade(part)),
-    )
+    const message = withRuleName(kind, id, needsUpgrade(part))
+    throw new FeatureLevelTooLow(featureLevelOf(part.since), message)
   }
 
   /**
@@ -319,14 +306,12 @@ export class ChangePlan implements RuleView {
     id: string,
     rule: CommonFields,
   ): void {
-    const rules = this.#rules
-    rights?.requireMayWrite(kind, id, rule, rules.stored(kind))
-    rights?.requireFieldScopes(
-      kind,
-      [rule, rules.stored(kind).get(id)?.rule],
-      (requiredKind, requiredId) =>
-        rules.stored(kindNamed(rules.kinds, requiredKind)).has(requiredId),
-    )
+    if (rights === null) return
+    const stored = this.#rules.stored(kind)
+    const isStored = (name: string, other: string): boolean =>
+      this.before(name, other) !== undefined
+    rights.requireMayWrite(kind, id, rule, stored)
+    rights.requireFieldScopes(kind, [rule, stored.get(id)?.rule], isStored)
   }
 
   /** Checks that the author may replace or remove the stored version of a rule. */
@@ -373,38 +358,24 @@ export class ChangePlan implements RuleView {
     // Check the fields as the user typed them, before they are normalized.
     if (!this.isRestoring) checkRawFields(kind, id, change.rule)
 
-    const merged = () =>
-      Object.entries({ ...old, ...change.rule }).filter(field => field[1] !== null)
     // `applied` names the file of `raft-nginx apply` that owns the rule. A replacement keeps the
     // stored value, unless the change sets `applied` to null.
     const { applied = old?.applied, ...fields } = change.rule ?? {}
     const replaced = applied ? { ...fields, applied } : fields
-    const rule = parseRule(
-      kind,
-      id,
-      merge ? Object.fromEntries(merged()) : replaced,
-      this.isRestoring ? undefined : { old },
-    )
+    const given = merge ? mergedFields(old, change.rule) : replaced
+    const rule = parseRule(kind, id, given, this.isRestoring ? undefined : { old })
 
     if (rule.expires !== undefined && Date.parse(rule.expires) < this.#nowMs - EXPIRY_GRACE_MS) {
       const now = new Date(this.#nowMs).toISOString()
-      throw badRule(
-        kind,
-        id,
-        `the rule would already have expired: it expires at ${rule.expires}, but the leader's clock shows ${now}`,
-      )
+      const fault = `the rule would already have expired: it expires at ${rule.expires}, but the leader's clock shows ${now}`
+      throw badRule(kind, id, fault)
     }
 
     // The kind fills in the fields that the leader chooses, such as the order.
     const stored = (otherId: string) => this.#rules.stored(kind).get(otherId)?.rule
-    const completed =
-      kind.complete?.(rule, {
-        id,
-        old,
-        serial: this.serial++,
-        featureLevel: this.featureLevel,
-        stored,
-      }) ?? rule
+    const context = { id, old, serial: this.serial, featureLevel: this.featureLevel, stored }
+    if (kind.complete) this.serial++
+    const completed = kind.complete?.(rule, context) ?? rule
     if (!this.isRestoring) return completed
 
     // An undo must restore the rule exactly. `complete` may have overwritten the following fields,
@@ -424,12 +395,14 @@ function actionOf(before: object | null, after: object | null): PlannedChange['a
 export function dependentsByRequiredRule(
   kinds: readonly RuleKind[],
   view: RuleView,
+  counts: (rule: CommonFields, required: readonly [kind: string, id: string]) => boolean = () =>
+    true,
 ): Map<string, string> {
   const dependents = new Map<string, string>()
   for (const kind of kinds.filter(({ requires }) => requires)) {
     for (const [id, rule] of view.all(kind)) {
-      for (const [requiredKind, requiredId] of kind.requires?.(rule) ?? [])
-        dependents.set(`${requiredKind}/${requiredId}`, `${kind.name} ${id}`)
+      for (const required of kind.requires?.(rule) ?? [])
+        if (counts(rule, required)) dependents.set(required.join('/'), `${kind.name} ${id}`)
     }
   }
   return dependents
@@ -492,17 +465,11 @@ function dependentsInOtherGroups(
 ): ReadonlyMap<string, string> {
   const cached = dependentsCache.get(after)
   if (cached) return cached
-  const dependents = new Map<string, string>()
-  for (const kind of kinds.filter(({ requires }) => requires)) {
-    for (const [id, rule] of after.all(kind)) {
-      const others = (kind.requires?.(rule) ?? []).filter(
-        ([requiredKind, requiredId]) =>
-          after.all(kindNamed(kinds, requiredKind)).get(requiredId)?.group !== rule.group,
-      )
-      for (const [requiredKind, requiredId] of others)
-        dependents.set(`${requiredKind}/${requiredId}`, `${kind.name} ${id}`)
-    }
-  }
+  const dependents = dependentsByRequiredRule(
+    kinds,
+    after,
+    (rule, [kind, id]) => after.all(kindNamed(kinds, kind)).get(id)?.group !== rule.group,
+  )
   dependentsCache.set(after, dependents)
   return dependents
 }
@@ -551,9 +518,5 @@ function ruleAfter(
   // `checkRawFields` checks the user's raw input, for example that it does not have too many
   // values.
   checkRawFields(kind, id, rule)
-  // With `merge`, the change's fields are laid over the old rule, and null removes a field.
-  const fields = Object.entries({ ...(merge && old), ...rule }).filter(
-    ([, value]) => value !== null,
-  )
-  return kind.schema.safeParse(Object.fromEntries(fields)).data
+  return kind.schema.safeParse(mergedFields(merge ? old : undefined, rule)).data
 }

@@ -81,11 +81,8 @@ export interface NamedSocket {
 }
 
 export function backendSockets(kind: RuleKind, id: string, rule: CommonFields): NamedSocket[] {
-  return (kind.backends?.(rule) ?? kind.servers?.(rule) ?? []).map(backend => ({
-    kind,
-    id,
-    backend,
-  }))
+  const backends = kind.backends?.(rule) ?? kind.servers?.(rule) ?? []
+  return backends.map(backend => ({ kind, id, backend }))
 }
 
 type AgentAddresses = readonly Pick<MemberStatus, 'address' | 'raftBind'>[]
@@ -93,10 +90,9 @@ type AgentAddresses = readonly Pick<MemberStatus, 'address' | 'raftBind'>[]
 /** Whether a backend is a member's agent: by the member's address, or by any address of this host. */
 export function isAgentPort(backend: string, members: AgentAddresses): boolean {
   const { host = '', port } = parseHostPort(backend) ?? {}
-  const agents = members
-    .flatMap(({ address, raftBind }) =>
-      [address, raftBind].flatMap(each => parseHostPort(each) ?? []),
-    )
+  const addresses = members.flatMap(({ address, raftBind }) => [address, raftBind])
+  const agents = addresses
+    .flatMap(each => parseHostPort(each) ?? [])
     .filter(agent => agent.port === port)
   return agents.length > 0 && (agents.some(agent => agent.host === host) || isThisHost(host))
 }
@@ -112,14 +108,10 @@ function isThisHost(host: string): boolean {
  * @throws BadRule
  */
 export function refuseAgentPorts(named: readonly NamedSocket[], members: AgentAddresses): void {
-  for (const { kind, id, backend } of named) {
-    if (isAgentPort(backend, members))
-      throw badRule(
-        kind,
-        id,
-        `${backend} is the port of an agent, which is not for visitors. To serve the web page, include snippets/raft-nginx/ui.conf in a server of your own`,
-      )
-  }
+  const refused = named.find(({ backend }) => isAgentPort(backend, members))
+  if (refused === undefined) return
+  const fault = `${refused.backend} is the port of an agent, which is not for visitors. To serve the web page, include snippets/raft-nginx/ui.conf in a server of your own`
+  throw badRule(refused.kind, refused.id, fault)
 }
 
 /**

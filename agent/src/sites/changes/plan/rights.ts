@@ -8,9 +8,6 @@
  * A token may write a rule only if it owns both the stored and the new version. For kinds whose
  * first matching rule wins, a token must never order its rule before the rule of another owner,
  * because it could then take over that owner's requests.
- *
- * A function that returns `Work` is a long computation that can pause at each `yield`. The yielded
- * number estimates the cost of the last step.
  */
 
 import { isDeepStrictEqual } from 'node:util'

@@ -6,8 +6,7 @@
  * Large changes may fill only a part of the zone. The rest is kept for small, urgent changes, so
  * that a ban still fits after a large import.
  *
- * The free space in the zone is called room. A function that returns `Work` is a long computation
- * that can pause at each `yield`. The yielded number estimates the cost of the last step.
+ * The free space in the zone is called room.
  */
 
 import { thousands } from '../../../lib/pure/format.ts'

@@ -16,7 +16,7 @@ import type {
 import { introduce, type Reviewer, type RuleKind } from '../../model/rules/kind.ts'
 import type { StoredRule } from '../active/rule-set.ts'
 import { ChangePlan, type StoredRules } from './change-plan.ts'
-import { BadRule, kindNamed } from './validation.ts'
+import { BadRule } from './validation.ts'
 
 /**
  * Returns the rules as `StoredRules`.
@@ -82,9 +82,7 @@ export function reviewChanges(
   const plan = new ChangePlan(rules, 0, nowMs)
 
   // First check each change alone.
-  const faults: ReviewFault[] = changes.flatMap(change =>
-    tryToAdd(plan, kindNamed(kinds, change.kind), change),
-  )
+  const faults: ReviewFault[] = changes.flatMap(change => tryToAdd(plan, change))
   const after = changes.flatMap(({ kind, id }) => {
     const rule = plan.writes.get(`${kind}/${id}`)
     return rule === undefined ? [] : { kind, id, rule: rule && { ...rule } }
@@ -114,13 +112,13 @@ export function reviewChanges(
 /**
  * Adds a change to the plan. Returns its fault if the plan refuses it, and otherwise an empty list.
  */
-function tryToAdd(plan: ChangePlan, kind: RuleKind, change: RuleChange): RuleFault[] {
+function tryToAdd(plan: ChangePlan, change: RuleChange): RuleFault[] {
   try {
     plan.add(change)
     return []
   } catch (error) {
     if (!(error instanceof BadRule)) throw error
-    return [{ kind: kind.name, id: change.id, fault: error.fault }]
+    return [{ kind: change.kind, id: change.id, fault: error.fault }]
   }
 }
 

@@ -108,11 +108,8 @@ export function checkRawFields(kind: RuleKind, id: string, fields: object | null
   // A fault is the text of a mistake. The first check refuses a rule with too many values, and the
   // last is the kind's own.
   const fault =
-    valueCountFault(fields) ??
-    placeholderFault(fields) ??
-    kind.typedFault?.({ ...fields }, id) ??
-    null
-  if (fault !== null) throw badRule(kind, id, fault)
+    valueCountFault(fields) ?? placeholderFault(fields) ?? kind.typedFault?.({ ...fields }, id)
+  if (fault) throw badRule(kind, id, fault)
 }
 
 /** Refuses a rule that was copied from what a monitor sees, such as its export. */
@@ -147,10 +144,8 @@ export function parseRule(
   const parsed = kind.schema.safeParse(fields)
   if (!parsed.success) {
     // Parse again with the options for readable messages, which only a failure needs.
-    const { error = parsed.error } = kind.schema.safeParse(fields, {
-      ...IN_PLAIN_WORDS,
-      reportInput: true,
-    })
+    const readable = { ...IN_PLAIN_WORDS, reportInput: true }
+    const { error = parsed.error } = kind.schema.safeParse(fields, readable)
     const issues = error.issues.slice(0, ERRORS_MAX)
     const text = issues.map(issue => issueText(kind, issue)).join('; ')
     throw badRule(kind, id, text, issues.map(fieldErrorOf))
@@ -174,4 +169,11 @@ function issueText({ schema }: RuleKind, issue: z.core.$ZodIssue): string {
   if (issue.code === 'invalid_key') return `${valueText(issue.input)}: ${issue.message}`
   if (issue.input === undefined) return `${field} is missing`
   return `${field} ${valueText(issue.input)}: ${issue.message}`
+}
+
+/** Lays the fields of a change over the old rule. Null removes a field. */
+export function mergedFields(old: object | undefined, fields: object | null): object {
+  return Object.fromEntries(
+    Object.entries({ ...old, ...fields }).filter(([, value]) => value !== null),
+  )
 }

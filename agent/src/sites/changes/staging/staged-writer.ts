@@ -16,7 +16,7 @@
  * the write that ends a rollout.
  */
 
-import { createHash, randomUUID } from 'node:crypto'
+import { createHash } from 'node:crypto'
 import { finishInTurns, forEachInTurns } from '../../../lib/os/turns.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { catchUp, commit, type RecordNode } from '../../../platform/records.ts'
@@ -34,12 +34,13 @@ import {
   CONFLICT,
   errorToWriteResult,
   type RuleWriteResult,
+  type RuleWriterOptions,
   type RunInWriteQueue,
   type StagingHooks,
 } from '../rule-writer.ts'
 import { inBatches } from '../store/batches.ts'
-import { type Head, headOperations } from '../store/storage.ts'
-import { PART_RULES_MAX, type RuleWrites, type WritingNode } from '../store/stored-import.ts'
+import { headOperations } from '../store/storage.ts'
+import { PART_RULES_MAX, type RuleWrites } from '../store/stored-import.ts'
 import {
   type LoadedStagedChange,
   type RolloutStart,
@@ -65,14 +66,10 @@ const INDEPENDENT_KINDS: readonly string[] = ['deny', 'allow', ...NEVER_STAGED]
 const SKIPPED_MAX = 1_000
 const NO_WRITES: RuleWriteMap = new Map()
 
-export interface StagedWriterOptions {
-  readonly node: WritingNode
-  readonly rules: RuleSet
-  /** Updates `rules` from this node's records. */
-  read(): Promise<Head>
+interface StagedWriterOptions extends Pick<RuleWriterOptions, 'node' | 'rules' | 'read'> {
   /** Runs a step while no other write of rules is running. */
   readonly inTurn: RunInWriteQueue
-  import(id: string, changes: readonly RuleChange[], author: Author): Promise<RuleWriteResult>
+  import(changes: readonly RuleChange[], author: Author): Promise<RuleWriteResult>
 }
 
 export class StagedWriter implements StagingHooks {
@@ -148,7 +145,7 @@ export class StagedWriter implements StagingHooks {
       // The write has no token (`accessor`) and unlimited rights. The history names the original
       // author.
       const author = { accessor: null, origin: staged.change.origin, rights: () => null, commits }
-      return await this.#options.import(randomUUID(), changes, author)
+      return await this.#options.import(changes, author)
     } catch (error) {
       return errorToWriteResult(error)
     }
@@ -160,7 +157,6 @@ export class StagedWriter implements StagingHooks {
    */
   async stageIfWanted(
     write: CheckedWrite,
-    node: RecordNode,
     conditions: readonly Operation[],
     lastStep: RunInWriteQueue | null,
   ): Promise<RuleWriteResult | null> {
@@ -178,20 +174,17 @@ export class StagedWriter implements StagingHooks {
     const running = rules.staged?.change
     if (running?.digest === digest)
       return { kind: 'changed', counts: { ...running.counts, rollout: running.id } }
-    if (running || this.#isStarting)
-      throw new RolloutRunning(
-        running?.id,
-        'is running, and only one staged change can run at a time',
-      )
+    const why = 'is running, and only one staged change can run at a time'
+    if (running || this.#isStarting) throw new RolloutRunning(running?.id, why)
     if (lastStep === null) return { kind: 'changed', counts }
 
     this.#isStarting = true
-    const startWithConditions = { ...start, operations: [...conditions, ...start.operations] }
-    return this.#start(write, startWithConditions, { group, digest }, [node, lastStep]).finally(
-      () => {
-        this.#isStarting = false
-      },
-    )
+    try {
+      const operations = [...conditions, ...start.operations]
+      return await this.#start(write, { ...start, operations }, { group, digest }, lastStep)
+    } finally {
+      this.#isStarting = false
+    }
   }
 
   /**
@@ -244,10 +237,10 @@ export class StagedWriter implements StagingHooks {
    * queue of writes, so that a ban never has to wait for all of them.
    */
   async #start(
-    { plan, counts, author }: CheckedWrite,
+    { plan, counts, author, node }: CheckedWrite,
     { id, gateways, operations }: RolloutStart,
     facts: Pick<StagedRecord, 'group' | 'digest'>,
-    [node, lastStep]: readonly [RecordNode, RunInWriteQueue],
+    lastStep: RunInWriteQueue,
   ): Promise<RuleWriteResult> {
     let parts = 0
     let lastPart: RuleWrites = []
@@ -380,19 +373,17 @@ async function conflictWithStaged(
   staged: RuleWriteMap,
 ): Promise<string | null> {
   // Only rules that can depend on other rules, or on a group, can conflict.
-  const dependentKinds = rules.kinds
-    .filter(kind => kind.conflict ?? kind.requires)
-    .map(({ name }) => name)
-  const isOfDependentKind = (name: string): boolean =>
-    [GROUP_KIND, ...dependentKinds].includes(splitName(name)[0])
+  const dependentKinds = rules.kinds.filter(kind => kind.conflict ?? kind.requires)
+  const kindNames = [GROUP_KIND, ...dependentKinds.map(({ name }) => name)]
+  const isOfDependentKind = (name: string): boolean => kindNames.includes(splitName(name)[0])
   const matters = ([name, rule]: readonly [string, CommonFields | null]): boolean =>
     isOfDependentKind(name) || rule?.group !== undefined
   const relevantWrites = [...writes].filter(matters)
-  const hasGroups = (ruleWrites: RuleWriteMap): boolean =>
-    [...ruleWrites.keys()].some(name => splitName(name)[0] === GROUP_KIND)
+
   if (relevantWrites.length === 0) return null
+  const hasGroups = [...writes.keys()].some(name => splitName(name)[0] === GROUP_KIND)
   const relevantStaged = [...staged].filter(
-    hasGroups(writes) ? matters : ([name]) => isOfDependentKind(name),
+    hasGroups ? matters : ([name]) => isOfDependentKind(name),
   )
   if (relevantStaged.length === 0) return null
 

@@ -17,6 +17,7 @@
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { forEachInTurns } from '../../../lib/os/turns.ts'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { type RecordReader, Records, type Stored } from '../../../platform/records.ts'
 import type { Operation } from '../../../store/api/kv/transaction.ts'
 import type { Origin } from '../../../types/changes.ts'
@@ -54,7 +55,7 @@ export interface RuleEdits {
 }
 
 /** A write that the stager may decide to stage. */
-export interface StagedWrite<Author> extends RuleEdits {
+interface StagedWrite<Author> extends RuleEdits {
   /** See `StagedChange.group`. */
   readonly group: string | null
   readonly author: Author
@@ -141,20 +142,12 @@ async function readWrites(
     const part = (await STAGED_PARTS.get(node, `${number}`))?.json()
     if (part?.id !== id) return null
     // On an edge a query does not leave the thread, so `nextTurn` lets other work run.
-    await forEachInTurns(part.rules, ([name, rule]) =>
-      writes.set(name, rule && parseOrNull(kinds, name, rule)),
-    )
+    await forEachInTurns(part.rules, ([name, rule]) => {
+      const [kind, ruleId] = splitName(name)
+      // A rule that this version cannot read is not applied.
+      writes.set(name, rule && parsedOrNull(() => parseRule(kindNamed(kinds, kind), ruleId, rule)))
+    })
     await nextTurn()
   }
   return writes
-}
-
-/** Parses a staged rule. A rule that this version cannot read gives null, and so is not applied. */
-function parseOrNull(kinds: readonly RuleKind[], name: string, rule: unknown): CommonFields | null {
-  const [kind, id] = splitName(name)
-  try {
-    return parseRule(kindNamed(kinds, kind), id, rule)
-  } catch {
-    return null
-  }
 }

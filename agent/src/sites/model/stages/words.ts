@@ -1,17 +1,11 @@
 /** How the history, the command line and the page put rollouts into words. */
+import { namesText } from '../../../lib/pure/format.ts'
 import type { Rollout, Signal, StagingDefault } from './api-types.ts'
-
-const NAMED_MAX = 5
-
-export function gatewaysText({ gateways }: Pick<Rollout, 'gateways'>): string {
-  const more = gateways.length > NAMED_MAX ? ` and ${gateways.length - NAMED_MAX} more` : ''
-  return gateways.slice(0, NAMED_MAX).join(', ') + more
-}
 
 /** Such as `withdrew rollout 3 (changed pool shop, by ann@gw1) from gw2: …`. */
 export function withdrawalText(rollout: Rollout): string {
   const { id, summary, author, gateways, reason } = rollout
-  const from = gateways.length > 0 ? ` from ${gatewaysText(rollout)}` : ''
+  const from = gateways.length > 0 ? ` from ${namesText(gateways)}` : ''
   return `withdrew rollout ${id} (${summary}, by ${author || 'an operator'})${from}: ${reason}`
 }
 

@@ -16,7 +16,7 @@ import { isWildcard } from '../../model/host-names.ts'
 import { locationsOf, poolsOf, type SpecLocation } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { POOL, type Pool, PROBE_MS_MAX, SiteRequests, upAddresses } from '../../pools/feature.ts'
-import { probeIfChanged } from '../first-probes.ts'
+import { probeIfChanged } from '../activation.ts'
 import type { Sites } from '../sites.ts'
 import {
   type CheckedSite,

@@ -145,6 +145,8 @@ const VARIABLE = new RegExp(String.raw`\$\{?((?:${VARIABLE_PREFIXES})_\w+|${NAME
 /** One text of a location: its field, its name in the message, its value, and the advice. */
 type Text = readonly [field: string, subject: string, text: string | undefined, remedy: string]
 
+type MapField = 'headers' | 'requestHeaders' | 'params' | 'errorPages' | 'rewriteLocation'
+
 const USE_LITERAL_REMEDY = 'write the value itself'
 const REDIRECT_RULE_REMEDY =
   "keepPath (--keep-path) appends the path; for captures, use a rule: raft-nginx redirect set '~PATTERN' TARGET --host NAME"
@@ -194,17 +196,11 @@ function captureIn(
 
 /** Returns all texts of a location in which users may try a variable. */
 function textsOf(location: SpecLocation): Text[] {
-  const entries = (
-    field: 'headers' | 'requestHeaders' | 'params' | 'errorPages' | 'rewriteLocation',
-    noun: string,
-    remedy: string,
-  ): Text[] =>
-    Object.entries(location[field] ?? {}).map(([name, text]) => [
-      `${field}.${name}`,
-      `${noun} ${name}`,
-      field === 'rewriteLocation' ? `${name} ${text}` : text,
-      remedy,
-    ])
+  const entries = (field: MapField, noun: string, remedy: string): Text[] =>
+    Object.entries(location[field] ?? {}).map(([name, value]) => {
+      const text = field === 'rewriteLocation' ? `${name} ${value}` : value
+      return [`${field}.${name}`, `${noun} ${name}`, text, remedy]
+    })
   const { service } = location.access ?? {}
   return [
     ['redirect', 'the redirect', location.redirect, 'keepPath (--keep-path) appends the path'],

@@ -66,15 +66,13 @@ const FIELD_BY_UNSET_NAME: ReadonlyMap<string, string> = new Map([
 const SELECTORS = ['path', 'exact', 'suffixes', 'pattern']
 const SELECTING_FLAGS = ['path', 'exact-path', 'suffix', 'pattern']
 /** Other names that `--unset` accepts, each with the flag that it stands for. */
-const SYNONYMS = new Map(
-  Object.entries({
-    for: 'until',
-    htpasswd: 'user',
-    users: 'user',
-    headers: 'header',
-    limits: 'limit',
-  }),
-)
+const SYNONYMS = new Map([
+  ['for', 'until'],
+  ['htpasswd', 'user'],
+  ['users', 'user'],
+  ['headers', 'header'],
+  ['limits', 'limit'],
+])
 /**
  * Lists each field that only makes sense with certain targets, together with these targets. For
  * example, `backup` needs backends. A target's own field, such as `directory`, is listed too.
@@ -187,14 +185,9 @@ class SpecEditor {
     setOrRemoveField(site, 'paths', paths?.length ? paths.map(shortIfOpen) : undefined)
     setOrRemoveField(site, 'limits', site.limits?.length ? site.limits : undefined)
 
-    const { on = false, ...rest } = (valueAt(site, 'maintenance') ?? {}) as Fields & {
-      on?: boolean
-    }
-    setOrRemoveField(
-      site,
-      'maintenance',
-      on || Object.keys(rest).length > 0 ? { on, ...rest } : undefined,
-    )
+    const { on = false, ...rest } = (valueAt(site, 'maintenance') ?? {}) as Fields
+    const isSet = on || Object.keys(rest).length > 0
+    setOrRemoveField(site, 'maintenance', isSet ? { on, ...rest } : undefined)
 
     // `--tls auto` removes the field `tls`, because `auto` is the default for HTTP sites. The
     // default for a TCP site is no TLS, so there `auto` must be stored.
@@ -317,13 +310,10 @@ class SpecEditor {
     const formerPair = targetsOf(former).length > 1 ? targetsOf(former) : []
     const partners = [...givenFields, ...formerPair].filter(other => canCombine(target, other))
 
-    for (const [field, targets] of TARGET_FIELDS.filter(
-      ([field]) => !givenFields.includes(field),
-    )) {
-      // `withOwnFields` returns the target, and the location's fields that belong to that target.
-      const stays = [...withOwnFields(target, location), ...partners].some(keptTarget =>
-        targets.includes(keptTarget),
-      )
+    for (const [field, targets] of TARGET_FIELDS) {
+      if (givenFields.includes(field)) continue
+      const kept = [...withOwnFields(target, location), ...partners]
+      const stays = kept.some(keptTarget => targets.includes(keptTarget))
       if (!stays) setOrRemoveField(location, field, undefined)
       // An earlier flag of this command may have removed a field that one of the kept targets
       // needs. That field is restored from the location's former fields.
@@ -419,12 +409,9 @@ class SpecEditor {
     }
     const rate = readRate(text)
     const known = locationLimits[this.#countUse('limit')]
+    const place = this.#selectedPath && { path: this.#selectedPath.path }
     if (known) setOrRemoveField(known, 'rate', rate)
-    else
-      this.#site.limits = [
-        ...all,
-        { rate, ...(this.#selectedPath && { path: this.#selectedPath.path }) },
-      ]
+    else this.#site.limits = [...all, { rate, ...place }]
   }
 
   /**

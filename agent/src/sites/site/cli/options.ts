@@ -8,9 +8,8 @@
  * time.
  */
 
-import { createInterface } from 'node:readline'
-import { Writable } from 'node:stream'
 import { Option } from 'commander'
+import { readSecretLines } from '../../../cli/ask.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -175,35 +174,18 @@ function htpasswdToSteps(text: string): FlagStep[] {
   return [['unset', 'user'], ...users]
 }
 
-/**
- * Reads the passwords from the terminal without echo, or else one line of standard input for each
- * user.
- */
+/** Reads the passwords from the terminal, or else one line of standard input for each user. */
 async function readPasswords(
-  { stdin, stderr }: Context,
+  context: Context,
   users: readonly string[],
 ): Promise<Map<string, string>> {
-  const passwords = new Map<string, string>()
-  if (users.length === 0) return passwords
-
-  // readline echoes the typed text to `output`, which discards it.
-  const terminal = stdin.isTTY === true
-  const output = new Writable({ write: (_chunk, _encoding, done) => done() })
-  const reader = createInterface({ input: stdin, output, terminal, historySize: 0 })
-  const lines = reader[Symbol.asyncIterator]()
-  try {
-    for (const user of users) {
-      if (terminal) stderr.write(`Password for ${user}: `)
-      const { value = '' } = await lines.next()
-      if (terminal) stderr.write('\n')
-      if (value === '')
-        throw failure(
-          `no password for ${user}: type it, or give one line of standard input for each user`,
-        )
-      passwords.set(user, value)
-    }
-  } finally {
-    reader.close()
-  }
-  return passwords
+  const lines = await readSecretLines(
+    context,
+    users.map(user => `Password for ${user}: `),
+  )
+  const missing = users.find((_, at) => !lines[at])
+  if (missing === undefined) return new Map(users.map((user, at) => [user, lines[at] ?? '']))
+  throw failure(
+    `no password for ${missing}: type it, or give one line of standard input for each user`,
+  )
 }

@@ -80,11 +80,9 @@ export async function awaitSites(
       )
 
       const { name, certificate, gateways } = pendingSite
-      if (
-        !hasPrintedNotice &&
-        certificate.source === 'acme' &&
-        !gateways.lacking.some(delaysCertificateOrder)
-      ) {
+      const isOrdered =
+        certificate.source === 'acme' && !gateways.lacking.some(delaysCertificateOrder)
+      if (isOrdered && !hasPrintedNotice) {
         context.stderr.write(`waiting for the certificate of ${name}: ${certificate.summary}\n`)
         hasPrintedNotice = true
       }
@@ -129,7 +127,7 @@ function waitMsOf({ certificate, gateways }: SiteStatus, policy: Policy): number
 
 /**
  * Returns true if the certificate cannot be ordered until this gateway serves the site. That holds
- * for every member of the cluster. It holds for an edge (a gateway outside the Raft cluster) only
+ * for every member of the cluster. It holds for an edge only
  * while the edge is about to apply the change.
  */
 function delaysCertificateOrder({ isEdge, state }: LackingGateway): boolean {

@@ -7,8 +7,9 @@
 
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import { type Context, formatTable, joinLines } from '../../../cli/context.ts'
-import { waitFor } from '../../../lib/os/wait.ts'
+import { pollUntil, waitFor } from '../../../lib/os/wait.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
+import { namesText } from '../../../lib/pure/format.ts'
 import { reasonLines } from '../../../types/gateways/progress-text.ts'
 import {
   awaitVerdict,
@@ -26,7 +27,6 @@ import {
   type Rollout,
   type RolloutList,
 } from '../../model/stages/api-types.ts'
-import { gatewaysText } from '../../model/stages/words.ts'
 
 /** The parts of a command's context that are needed to follow the progress of a rollout. */
 type FollowContext = Pick<Context, 'client' | 'stderr' | 'json'>
@@ -52,27 +52,15 @@ export async function followRollout(context: FollowContext, id: number): Promise
   const read = async (): Promise<ListedRollout> => {
     const rollout = await readWithRetries(context, id)
     const current = { stage: stageText(rollout), at: performance.now() }
-    const shouldPrint =
-      current.stage !== lastPrinted.stage || current.at > lastPrinted.at + REPEAT_MS
-    if (
-      rollout.state === 'running' &&
-      shouldPrint &&
-      !context.json &&
-      rollout.gateways.length > 0
-    ) {
+    const isDue = current.stage !== lastPrinted.stage || current.at > lastPrinted.at + REPEAT_MS
+    if (rollout.state === 'running' && isDue && !context.json && rollout.gateways.length > 0) {
       lastPrinted = current
       context.stderr.write(`rollout ${id}: ${stateText(rollout)}\n`)
     }
     return rollout
   }
-  // `waitFor` calls `read` repeatedly. `waitMs` returns the total time limit, given the latest
-  // result: there is none while the rollout is running, and any other state ends the wait.
-  return waitFor({
-    first: await read(),
-    read,
-    waitMs: ({ state }) => (state === 'running' ? Infinity : 0),
-    pollMs: POLL_MS,
-  })
+  const waitMs = ({ state }: ListedRollout): number => (state === 'running' ? Infinity : 0)
+  return waitFor({ first: await read(), read, waitMs, pollMs: POLL_MS })
 }
 
 /**
@@ -80,25 +68,19 @@ export async function followRollout(context: FollowContext, id: number): Promise
  * @throws CommandError
  */
 async function readWithRetries(context: FollowContext, id: number): Promise<ListedRollout> {
-  const startedAt = performance.now()
-  // A string result is the error message of a failed attempt.
-  const read = (): Promise<ListedRollout | string> =>
-    readRollouts(context).then(
-      ({ rollouts }) =>
-        rollouts.find(rollout => rollout.id === id) ?? 'the agent does not know this rollout',
-      messageOf,
-    )
-
-  const found = await waitFor({
-    first: await read(),
-    read,
-    waitMs: result => (typeof result === 'string' ? SILENCE_MS : 0),
-    pollMs: POLL_MS,
-    startedAt,
-  })
-  if (typeof found !== 'string') return found
+  let failure = ''
+  const find = async (): Promise<ListedRollout | null> => {
+    failure = 'the agent does not know this rollout'
+    const list = await readRollouts(context).catch((error: unknown) => {
+      failure = messageOf(error)
+    })
+    return list?.rollouts.find(rollout => rollout.id === id) ?? null
+  }
+  const found = await pollUntil(find, { timeoutMs: SILENCE_MS, pollMs: POLL_MS })
+  if (found !== null) return found
   throw notActiveError(
-    `cannot follow rollout ${id}: ${found}\nSee "raft-nginx rollout status ${id}"`,
+    `cannot follow rollout ${id}: ${failure}`,
+    `See "raft-nginx rollout status ${id}"`,
   )
 }
 
@@ -172,7 +154,7 @@ export type ListedRollout = RolloutList['rollouts'][number]
 function stageText(rollout: Omit<ListedRollout, 'progress'>): string {
   const { stage, stages, gateways } = rollout
   if (gateways.length === 0) return 'no gateway has it yet'
-  return `stage ${stage} of ${stages.length} on ${gatewaysText(rollout)}`
+  return `stage ${stage} of ${stages.length} on ${namesText(gateways)}`
 }
 
 /**
@@ -183,7 +165,7 @@ export function stateText(rollout: ListedRollout): string {
   const { state, reason, seconds, progress, gateways } = rollout
   if (state === 'completed') return `completed, on all gateways${reason && ` (${reason})`}`
   if (state === 'withdrawn') {
-    const from = gateways.length > 0 ? ` from ${gatewaysText(rollout)}` : ''
+    const from = gateways.length > 0 ? ` from ${namesText(gateways)}` : ''
     return `withdrawn${from}: ${reason}`
   }
   if (state === 'waiting') return `waiting, ${stageText(rollout)}: ${progress?.note ?? reason}`

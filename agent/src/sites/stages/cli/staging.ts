@@ -31,6 +31,8 @@ export function addStagingOptions(program: Command, topCommands: readonly Comman
     new Option(flags, description).helpGroup('Options for staged changes:')
   const stageOption = (flags: string, description: string): Option =>
     option(flags, `with --staged: ${description}`)
+  const probeHelp = 'a URL that must respond with a status below 400; repeatable'
+  const expectHelp = `intended differences: ${SIGNALS.join(', ')}`
   program
     .addOption(option('--staged', 'send a change to one gateway, then to a tenth, then to all'))
     .addOption(option('--no-staged', 'send it to all at once, even if stages are the default'))
@@ -40,17 +42,8 @@ export function addStagingOptions(program: Command, topCommands: readonly Comman
       ),
     )
     .addOption(stageOption('--stage-first <gateway>', 'the gateway of the first stage'))
-    .addOption(
-      stageOption(
-        '--stage-probe <url>',
-        'a URL that must respond with a status below 400; repeatable',
-      ).argParser(parseProbe),
-    )
-    .addOption(
-      stageOption('--stage-expect <list>', `intended differences: ${SIGNALS.join(', ')}`).argParser(
-        parseSignals,
-      ),
-    )
+    .addOption(stageOption('--stage-probe <url>', probeHelp).argParser(parseProbe))
+    .addOption(stageOption('--stage-expect <list>', expectHelp).argParser(parseSignals))
 
   const stageable = new Set<unknown>(topCommands.flatMap(stageableCommandsOf))
   for (const command of topCommands.flatMap(stageableCommandsOf))

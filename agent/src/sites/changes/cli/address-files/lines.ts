@@ -176,12 +176,8 @@ function nginxLines(
     if (name === '') return []
     if (/^(?:deny|allow|set_real_ip_from)$/i.test(name) && addresses.length === 1)
       return accessRule(/^deny$/i.test(name) ? 'deny' : 'allow', addresses, note, list)
-    return [
-      {
-        cells: [],
-        fault: `${quoted(part.trim())} is not a directive such as "${list} 203.0.113.0/24;"`,
-      },
-    ]
+    const fault = `${quoted(part.trim())} is not a directive such as "${list} 203.0.113.0/24;"`
+    return { cells: [], fault }
   })
 }
 
@@ -280,10 +276,8 @@ function readPlainLine(line: string, hasCounts: boolean): LineItem[] {
     .replace(/^[\s,]+/, '')
 
   // Split the line into its leading address and the remaining columns.
-  const [notation, replacement] = ADDRESS_NOTATIONS.find(([pattern]) => pattern.test(bare)) ?? [
-    /^/,
-    '',
-  ]
+  const [notation = /^/, replacement = ''] =
+    ADDRESS_NOTATIONS.find(([pattern]) => pattern.test(bare)) ?? []
   const [head = ''] = notation.exec(bare) ?? []
   const address = head.replace(notation, replacement)
   const otherColumns = bare

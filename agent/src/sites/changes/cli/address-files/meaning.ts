@@ -161,13 +161,8 @@ function belongsOnList(cellsByRole: CellsByRole, { list, isCrowdSec }: ReadOptio
     // `CELL_WORDS.family` matches types such as `ipv4`, which name no action.
     if (CELL_WORDS[list].test(word) || CELL_WORDS.family.test(word)) return true
     // CrowdSec's users can define their own types of decision, so an unknown type is no mistake.
-    if (
-      isCrowdSec ||
-      [CELL_WORDS.deny, CELL_WORDS.allow, CELL_WORDS.otherAction].some(pattern =>
-        pattern.test(word),
-      )
-    )
-      return false
+    const actions = [CELL_WORDS.deny, CELL_WORDS.allow, CELL_WORDS.otherAction]
+    if (isCrowdSec || actions.some(pattern => pattern.test(word))) return false
     throw unknownValue(cell, 'an action such as deny or allow')
   }
 
@@ -207,12 +202,8 @@ function parseExpiryMs(cell: Cell, nowMs: number): number | undefined {
 }
 
 /** Joins an item's address, range and length cells into one text per address or range. */
-function addressTextsOf({
-  address = [],
-  first = [],
-  last = [],
-  length = [],
-}: CellsByRole): string[] {
+function addressTextsOf(cells: CellsByRole): string[] {
+  const { address = [], first = [], last = [], length = [] } = cells
   // A column titled `prefix` or `cidr` holds a whole network in some files, and only the prefix
   // length in others.
   const isLength = ([, value]: Cell) => !startsWithAddress(value) || isNetmask(value)

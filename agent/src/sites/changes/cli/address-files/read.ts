@@ -15,6 +15,7 @@ import type { Command } from '../../../../cli/command.ts'
 import { failure } from '../../../../cli/command-error.ts'
 import { type Context, parseList } from '../../../../cli/context.ts'
 import { messageOf } from '../../../../lib/pure/error-message.ts'
+import { namesText } from '../../../../lib/pure/format.ts'
 import { formatNetwork } from '../../../model/network.ts'
 import { faultLines } from '../import.ts'
 import { type Entry, endsMidLine, readInput } from '../input.ts'
@@ -123,7 +124,7 @@ export async function readAddresses(
   const misnamed = conditions.find(({ columns }) => columns.length === 0)
   if (misnamed !== undefined && titles.length > 0)
     throw new Error(
-      `--where names ${quoted(misnamed.name)}, but the file's columns are ${namesText(titles)}`,
+      `--where names ${quoted(misnamed.name)}, but the file's columns are ${titlesText(titles)}`,
     )
   const ignored = new Set(
     titles.filter(title => ignoreColumn.map(normalizeTitle).includes(normalizeTitle(title))),
@@ -137,7 +138,8 @@ export async function readAddresses(
   )
   const hasAddresses = titles.some(title => ['address', 'first'].includes(columnRole(title) ?? ''))
   refuseUnknown(hasAddresses ? significantColumns(allItems, unknown) : unknown)
-  const warnings = unknown.length > 0 ? [`unknown columns were ignored: ${namesText(unknown)}`] : []
+  const warnings =
+    unknown.length > 0 ? [`unknown columns were ignored: ${titlesText(unknown)}`] : []
 
   const items = itemsMeeting(allItems, conditions)
   const withoutIgnored = (item: Item): Item => ({
@@ -170,11 +172,8 @@ function itemsToEntries(items: readonly Item[], options: ReadOptions) {
     const { place, fault } = item
     try {
       if (fault !== undefined) throw new Error(fault)
-      const {
-        networks = [],
-        rule = {},
-        warning = item.warning,
-      } = interpretItem(item, options) ?? {}
+      const meaning = interpretItem(item, options)
+      const { networks = [], rule = {}, warning = item.warning } = meaning ?? {}
       if (networks.length === 0) skipped++
       for (const network of networks)
         entries.push({ place, id: formatNetwork(network), rule, warning })
@@ -205,8 +204,8 @@ function titlesOf(items: readonly Item[]): string[] {
   return [...titles]
 }
 
-function namesText(names: readonly string[]): string {
-  return `${names.slice(0, NAMES_SHOWN).map(quoted).join(', ')}${names.length > NAMES_SHOWN ? ', …' : ''}`
+function titlesText(titles: readonly string[]): string {
+  return namesText(titles.map(quoted), 0, NAMES_SHOWN)
 }
 
 /** Returns the unknown columns whose values may change what an item means. */
@@ -222,7 +221,7 @@ function significantColumns(items: readonly Item[], unknown: readonly string[]):
 function refuseUnknown(titles: readonly string[]): void {
   if (titles.length === 0) return
   throw new Error(
-    `columns that are not understood: ${namesText(titles)}. If they do not affect the addresses, exclude them with --ignore-column. The addresses belong in a column named "ip"`,
+    `columns that are not understood: ${titlesText(titles)}. If they do not affect the addresses, exclude them with --ignore-column. The addresses belong in a column named "ip"`,
   )
 }
 
@@ -237,6 +236,6 @@ function mixedValuesNote(items: readonly Item[], column: string): string[] {
     for (const [title, value] of cells) if (title === column) values.add(value)
   if (values.size < 2) return []
   return [
-    `note: the file has the addresses of ${namesText([...values])}; --where ${column}=NAME takes only some`,
+    `note: the file has the addresses of ${titlesText([...values])}; --where ${column}=NAME takes only some`,
   ]
 }
