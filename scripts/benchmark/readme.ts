@@ -29,8 +29,8 @@ const MEMORY = { command: 'scripts/bench footprint', column: 'measured', text: S
 
 /** In the order of the numbers in the last column of a README's table. */
 const SOURCES: readonly Source[] = [
-  { ...STORE, row: 'writes/s, 100 bytes' },
   { ...BURSTS, row: 'writes/s, 100 bytes' },
+  { ...STORE, row: 'writes/s, 100 bytes' },
   { ...STORE, row: 'local reads/s' },
   { ...MACHINE, row: 'commands/s at three gateways, against workerd' },
   { ...MACHINE, row: 'queries/s at three gateways, against workerd' },
