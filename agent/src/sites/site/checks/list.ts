@@ -1,7 +1,7 @@
 /**
  * Lists all checks that run when a site is written, and turns them into "guards", which the leader
  * runs before it commits a change of rules. site-check.ts explains how checks work, and the
- * manual's topics/apply-undo-and-groups.md has the table of their reason codes.
+ * manual's topics/apply-undo-and-groups.md explains their severities.
  */
 import type { Guard } from '../../changes/guards/guard.ts'
 import type { Sites } from '../sites.ts'
