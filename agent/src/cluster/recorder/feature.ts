@@ -76,10 +76,8 @@ export function recorderFeature(reportSchema: z.ZodType) {
     start({ config, node, version, siteManager, roster }, needs): Recorder {
       const parts = { node, version, fleet: siteManager, roster, listed: config.nodes }
       const recorder = new Recorder({ ...needs, ...parts })
-      recorder.start({
-        hourFile: fileBesideSocket(config, 'hour'),
-        directories: { data: config.raftDir, log: config.log.dir },
-      })
+      const directories = { data: config.raftDir, log: config.log.dir }
+      recorder.start(fileBesideSocket(config, 'hour'), directories)
       return recorder
     },
     close: recorder => recorder.stop(),

@@ -45,13 +45,6 @@ export interface RecorderOptions {
   problems?(): ProblemsByFeature
 }
 
-/** The paths from the agent's configuration. */
-export interface RecorderPaths {
-  /** The file that keeps the last hour across a restart, or null for none. */
-  readonly hourFile: string | null
-  readonly directories: DataDirectories | null
-}
-
 const NO_SITE_MANAGER_PART: SiteManagerPart = {
   state: { structure: null, rules: null, nginx: 'unknown' },
   conditions: [],
@@ -90,7 +83,8 @@ export class Recorder {
     this.#options = options
   }
 
-  start({ hourFile = null, directories = null }: Partial<RecorderPaths>): void {
+  /** @param hourFile keeps the last hour across a restart */
+  start(hourFile: string | null = null, directories: DataDirectories | null = null): void {
     this.#directories = directories
     this.#hour = new LastHourStore(hourFile)
     this.#timers = [

@@ -52,14 +52,10 @@ function removedVoterProblems({ lines, members, authorities }: SecretsState): Fe
     .map(({ node }) => node)
 
   if (names.length === 0) return []
-  return [
-    {
-      name: 'removed-voter',
-      risk: `A removed voter may still have the key of the CA: ${[...new Set(names)].join(', ')}.`,
-      remedy:
-        'If it was stolen or broken into, run "sudo raft-nginx rotate --revoke". If you have purged it, "sudo raft-nginx rotate ca" is enough.',
-    },
-  ]
+  const risk = `A removed voter may still have the key of the CA: ${[...new Set(names)].join(', ')}.`
+  const remedy =
+    'If it was stolen or broken into, run "sudo raft-nginx rotate --revoke". If you have purged it, "sudo raft-nginx rotate ca" is enough.'
+  return [{ name: 'removed-voter', risk, remedy }]
 }
 
 function runningRotationProblem(
@@ -69,9 +65,6 @@ function runningRotationProblem(
   const more = rest.length > 0 ? `${rest.length} more, and for ` : ''
   const wait = first ? `, and waits for ${more}${first.what}: ${first.why}` : '.'
   const risk = `The rotation of secrets that began at ${new Date(since).toISOString()} is at the step ${step}${wait}`
-  return {
-    name: 'rotation',
-    risk: risk.replace(/\p{Cc}+/gu, ' '),
-    remedy: '"raft-nginx rotate status" says what is left.',
-  }
+  const remedy = '"raft-nginx rotate status" says what is left.'
+  return { name: 'rotation', risk: risk.replace(/\p{Cc}+/gu, ' '), remedy }
 }

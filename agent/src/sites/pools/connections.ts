@@ -52,10 +52,8 @@ export async function countNginxConnections(
   }
 
   const tcpAddresses = addresses.filter(address => socketPathOf(address) === null)
-  const tcpConnections = await connectionsTo(
-    tcpAddresses.map(parseHostPort) as HostPort[],
-    netDirectory,
-  )
+  const endpoints = tcpAddresses.map(parseHostPort) as HostPort[]
+  const tcpConnections = await connectionsTo(endpoints, netDirectory)
   const belongsToNginx = await createOwnerTest(tcpConnections.length > 0 ? workers : [])
   // `at` is the position of the connection's address in `tcpAddresses`.
   for (const connection of tcpConnections.filter(belongsToNginx))
@@ -69,10 +67,8 @@ export async function countNginxConnections(
     const path = socketPathOf(address)
     if (path !== null) for (const _ of acceptedConnections(path, unixTable)) count(address)
   }
-  return {
-    open,
-    seesNginx: workers.length > 0 || unixTable.some(({ path }) => path === fillSocket),
-  }
+  const seesNginx = workers.length > 0 || unixTable.some(({ path }) => path === fillSocket)
+  return { open, seesNginx }
 }
 
 /**
@@ -84,10 +80,8 @@ function workersOfSameNginx(knownPids: readonly number[]): number[] {
   if (worker === undefined) return []
   const master = parentOf(worker)
   const previous = parentOf(master)
-  const masters = commandLineOf(previous).startsWith('nginx: master')
-    ? [master, previous]
-    : [master]
-  return masters.flatMap(workersOf).map(({ pid }) => pid)
+  const isUpgrading = commandLineOf(previous).startsWith('nginx: master')
+  return (isUpgrading ? [master, previous] : [master]).flatMap(workersOf).map(({ pid }) => pid)
 }
 
 function allWorkers(): number[] {

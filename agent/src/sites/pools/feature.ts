@@ -18,7 +18,6 @@
 
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { untilStopping } from '../../platform/feature.ts'
-import type { Tree } from '../../platform/gather/tree.ts'
 import { refuse } from '../../platform/http/reply.ts'
 import type { GatewayReport } from '../../types/gateways/rules-status.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
@@ -37,6 +36,7 @@ import { OpenRequestCounter } from './open-requests.ts'
 import { startCutOffEdgeChecks } from './own-checks.ts'
 import { Registry } from './registry.ts'
 import { Rounds } from './rounds.ts'
+import type { PoolServices } from './routes.ts'
 import { POOL_ROUTES } from './routes.ts'
 import { followCgiSockets } from './site-requests.ts'
 
@@ -62,18 +62,9 @@ export { backendStatuses, backendsOfPool } from './status.ts'
 export type { EveryGateway, LocalChecks }
 
 /** The running parts, which the routes and other features use. */
-export interface Pools {
-  readonly book: RuleBook
+export interface Pools extends PoolServices {
   readonly registry: Registry
-  /** Tells whether the requests to a drained backend have ended. */
-  readonly requests: OpenRequestCounter
-  /** Runs rounds of health checks. A round checks each backend of one pool once. */
-  readonly rounds: Rounds
-  /** Asks all gateways about their own sockets, ports and directories. */
-  readonly everyGateway: EveryGateway
   readonly localChecks: LocalChecks
-  /** Sends requests down the tree of edges. */
-  readonly tree: Tree
   /** The sockets of FastCGI and uwsgi backends. Null until the rules have been read. */
   cgiSockets(): readonly string[] | null
 }

@@ -92,12 +92,8 @@ export function backendsWithoutKeepalive(
 ): Set<string> {
   const byName = new Map(pools)
   const all = names.flatMap(name => [name, byName.get(name)?.canary?.to ?? name])
-  return new Set(
-    all
-      .flatMap(name => byName.get(name) ?? [])
-      .flatMap(allBackendAddresses)
-      .map(upstreamAddress),
-  )
+  const rows = all.flatMap(name => byName.get(name) ?? [])
+  return new Set(rows.flatMap(allBackendAddresses).map(upstreamAddress))
 }
 
 /**

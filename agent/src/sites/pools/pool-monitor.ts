@@ -18,7 +18,7 @@ import { hasHostName, IP_AND_PORT, socketPathOf, srvNameOf } from './addresses.t
 import { resolvedBackends, servingBackends } from './backends.ts'
 import { HostNameCache, type ResolvedNames } from './host-names.ts'
 import { OWN_FAULTS, type ProbeResult, probe, type RunProbe } from './probe.ts'
-import type { Check, Findings, Health, Verdict } from './schema.ts'
+import type { Check, Findings, Health, PoolBackend, Verdict } from './schema.ts'
 import { findingsSchema, type Pool, type SiteCheck } from './schema.ts'
 
 /** Counts, for each backend, the checks in a row that have contradicted its verdict. */
@@ -70,10 +70,8 @@ export class PoolMonitor {
 
   /** Whether these are the findings of this monitor's last round. */
   matchesLastRound(findings: Findings | undefined): boolean {
-    return isDeepStrictEqual(
-      [this.#verdicts, this.#started],
-      [findings?.servers, findings?.started],
-    )
+    const own = [this.#verdicts, this.#started]
+    return isDeepStrictEqual(own, [findings?.servers, findings?.started])
   }
 
   /**
@@ -231,9 +229,8 @@ export function majoritySighting(
     // Only a name of the form `srv:NAME` has SRV records.
     if (srvNameOf(name) === null) continue
     const records = addresses.flatMap(address => {
-      const record = majorityValue(
-        sightings.flatMap(sighting => sighting.services?.[name]?.[address] ?? []),
-      )
+      const reported = sightings.flatMap(sighting => sighting.services?.[name]?.[address] ?? [])
+      const record = majorityValue(reported)
       return record === undefined ? [] : [[address, record] as const]
     })
     services[name] = Object.fromEntries(records)
@@ -309,12 +306,8 @@ function hostNamesOf({ servers }: Pool): string[] {
 
 /** Maps the IP address of each backend to be checked to its name in the pool. */
 function checkedBackends({ servers }: Pool, found: ResolvedNames): Map<string, string> {
-  const checked = servers
-    .filter(backend => backend.state !== 'down' && socketPathOf(backend.address) === null)
-    .flatMap(backend =>
-      resolvedBackends({ servers: [backend] }, found).map(
-        ({ address }) => [address, backend.address] as const,
-      ),
-    )
-  return new Map(checked)
+  const checked = servers.filter(each => each.state !== 'down' && !socketPathOf(each.address))
+  const namesByAddress = (backend: PoolBackend): [string, string][] =>
+    resolvedBackends({ servers: [backend] }, found).map(({ address }) => [address, backend.address])
+  return new Map(checked.flatMap(namesByAddress))
 }

@@ -8,6 +8,7 @@
  * a lifetime counts down only while this member is the leader, and a new leader restarts all
  * lifetimes.
  */
+
 import { isDeepStrictEqual } from 'node:util'
 import type { Cancel, Clock } from '../../lib/os/clock.ts'
 import { oneAtATime } from '../../lib/os/one-at-a-time.ts'
@@ -15,10 +16,11 @@ import { messageOf } from '../../lib/pure/error-message.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 import type { NodeApi } from '../../store/api/node-api.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
-import type { RuleChange } from '../model/rules/api-types.ts'
+import type { CommonFields, RuleChange } from '../model/rules/api-types.ts'
+import type { RuleKind } from '../model/rules/kind.ts'
 import { type Indexed, registeredChange, type StoredPool } from './backends.ts'
 import { POOL, REGISTERED } from './kinds.ts'
-import type { Pool, RegisteredBackend, RegisteredBackends } from './schema.ts'
+import type { Pool, RegisteredBackend } from './schema.ts'
 
 const TICK_MS = 250
 /** After an election, every lifetime is this much longer, so backends can find the new leader. */
@@ -71,15 +73,13 @@ export class Registry {
   /** Returns the current `pool` and `registered` rules of a pool, each with its log index. */
   async readPoolRules(id: string): Promise<StoredPoolRules> {
     const rules = await this.#options.book.current()
-    const [pool, registered] = [POOL, REGISTERED].map(kind => rules.stored(kind).get(id))
-    return {
-      id,
-      pool: { rule: pool?.rule as Pool | undefined, index: pool?.index ?? 0 },
-      registered: {
-        rule: registered?.rule as RegisteredBackends | undefined,
-        index: registered?.index ?? 0,
-      },
+    const indexed = <Rule extends CommonFields>(
+      kind: RuleKind<Rule>,
+    ): Indexed<Rule | undefined> => {
+      const { rule, index = 0 } = rules.stored(kind).get(id) ?? {}
+      return { rule: rule as Rule | undefined, index }
     }
+    return { id, pool: indexed(POOL), registered: indexed(REGISTERED) }
   }
 
   #tick(): void {
@@ -90,17 +90,21 @@ export class Registry {
     this.#term = role === 'leader' && ready ? term : 0
     if (this.#term === 0) return
 
-    const ages = new Map<string, number>()
+    const before = this.#ages
+    this.#ages = new Map()
     const poolsWithExpired: string[] = []
     for (const [pool, { servers }] of book.all(REGISTERED)) {
       for (const { address } of servers) {
         const key = `${pool} ${address}`
-        ages.set(key, isNewTerm ? -TAKEOVER_MS : (this.#ages.get(key) ?? 0) + TICK_MS)
+        this.#ages.set(key, isNewTerm ? -TAKEOVER_MS : (before.get(key) ?? 0) + TICK_MS)
       }
-      if (servers.some(backend => hasExpired(ages, pool, backend))) poolsWithExpired.push(pool)
+      if (servers.some(backend => this.#hasExpired(pool, backend))) poolsWithExpired.push(pool)
     }
-    this.#ages = ages
     if (poolsWithExpired.length > 0 && !this.#isExpiring) void this.#expireAll(poolsWithExpired)
+  }
+
+  #hasExpired(pool: string, { address, ttlMs }: RegisteredBackend): boolean {
+    return (this.#ages.get(`${pool} ${address}`) ?? 0) > ttlMs
   }
 
   async #expireAll(pools: readonly string[]): Promise<void> {
@@ -120,7 +124,7 @@ export class Registry {
     const { book, logger } = this.#options
     const { registered } = await this.readPoolRules(pool)
     const backends = registered.rule?.servers ?? []
-    const expired = backends.filter(backend => hasExpired(this.#ages, pool, backend))
+    const expired = backends.filter(backend => this.#hasExpired(pool, backend))
     if (expired.length === 0) return
 
     const remaining = backends.filter(backend => !expired.includes(backend))
@@ -132,14 +136,6 @@ export class Registry {
         `removed a backend that has not renewed its registration for ${ttlMs / 1000} s`,
       )
   }
-}
-
-function hasExpired(
-  ages: ReadonlyMap<string, number>,
-  pool: string,
-  backend: RegisteredBackend,
-): boolean {
-  return (ages.get(`${pool} ${backend.address}`) ?? 0) > backend.ttlMs
 }
 
 /**

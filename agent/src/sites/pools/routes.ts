@@ -86,16 +86,19 @@ const FOR_AGENTS = {
   responses: THROUGH_GATEWAY,
 } as const
 
-export const POOL_ROUTES: readonly RouteOf<{
-  book: RuleBook
-  /** Finds the open requests to some backends. */
-  requests: OpenRequestCounter
-  /** Runs health checks. A round checks each backend of one pool once. */
-  rounds: Rounds
-  /** Checks this gateway's own sockets, loopback ports and directories. */
-  everyGateway: EveryGateway
-  tree: Pick<Tree, 'isEdge' | 'hasEdges'>
-}>[] = [
+export interface PoolServices {
+  readonly book: RuleBook
+  /** Tells whether the requests to a drained backend have ended. */
+  readonly requests: OpenRequestCounter
+  /** Runs rounds of health checks. A round checks each backend of one pool once. */
+  readonly rounds: Rounds
+  /** Asks all gateways about their own sockets, ports and directories. */
+  readonly everyGateway: EveryGateway
+  /** Sends requests down the tree of edges. */
+  readonly tree: Tree
+}
+
+export const POOL_ROUTES: readonly RouteOf<PoolServices>[] = [
   route(`GET ${POOLS_PATH}`, {
     ...FOR_VIEWERS,
     name: 'pools',
@@ -173,10 +176,9 @@ export const POOL_ROUTES: readonly RouteOf<{
       const canProbeHere =
         book.groups.isIn(id, group) ||
         members.some(member => member.id === id && member.role === 'voter')
-      const fromLeader =
-        canProbeHere || !tree.hasEdges()
-          ? null
-          : await leaderReply(request.api, request, JSON.stringify(request.body))
+      const needsLeader = !canProbeHere && tree.hasEdges()
+      const body = JSON.stringify(request.body)
+      const fromLeader = needsLeader ? await leaderReply(request.api, request, body) : null
       return fromLeader ?? { servers: await rounds.probeFromGroup(servers, check, group) }
     },
   }),

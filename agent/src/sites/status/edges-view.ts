@@ -33,10 +33,10 @@ import {
   reportOfEdges,
 } from '../model/traffic/problems.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'
-import { type EdgeDetail, type EdgeFleet, finding, report } from './fleet-types.ts'
+import { type EdgeDetail, type EdgeFleet, report } from './fleet-types.ts'
 import {
-  DETAIL_CHARS_MAX,
   type EdgeState,
+  edgeState,
   edgeStateOf,
   edgesWithTrouble,
   findingsWithVersionCheck,
@@ -70,15 +70,6 @@ interface EdgesResponse {
 const GATHER_MS = 2_000
 const HANGING_TEXT = `it is connected, but has not responded in ${GATHER_MS / 1000} s`
 
-const edgeState = z.object({
-  version: z.string().max(64),
-  findings: z
-    .array(finding.extend({ detail: z.string().max(DETAIL_CHARS_MAX) }))
-    .max(TROUBLE_NAMES.length)
-    // No kind of trouble may appear twice. The trouble `off` may not appear at all, because this
-    // edge has responded.
-    .refine(all => new Set(['off', ...all.map(({ trouble }) => trouble)]).size === all.length + 1),
-})
 const ownState = report.pick({ status: true, conditions: true }).nullable()
 
 /**
@@ -148,16 +139,13 @@ export class EdgesView {
     const { tree, roster, groups, version } = this.#options
     const edge = roster.get(name)
     if (edge === null) return null
-    const [state, knownPositions] = await Promise.all([
-      this.#stateOf(name),
-      tree.positions(GATHER_MS),
-    ])
+    const [state, known] = await Promise.all([this.#stateOf(name), tree.positions(GATHER_MS)])
     if (state) this.#seenAt.set(name, Date.now())
 
     // There are no positions if this node is an edge that is cut off from the voters.
-    const positions = knownPositions ?? new Map<string, TreePosition>()
+    const positions = known ?? new Map<string, TreePosition>()
     const whySilent = positions.has(name) ? HANGING_TEXT : EDGE_OFFLINE.message
-    const why = knownPositions === null ? CUT_OFF : whySilent
+    const why = known === null ? CUT_OFF : whySilent
     const offFinding = { trouble: 'off', detail: why } as const
     return {
       name,

@@ -8,22 +8,33 @@
  * runs `summarizeEdges` on the responses.
  */
 
+import { z } from 'zod'
 import { namesText, thousands } from '../../lib/pure/format.ts'
+import type { Json } from '../../lib/pure/json-type.ts'
 import type { Folded } from '../../platform/gather/fold.ts'
 import { alertNamed } from '../../types/alerts.ts'
 import { EDGE_OFFLINE } from '../../types/gateways/reasons.ts'
 import type { FleetProblem, NodeProblem } from '../../types/problems.ts'
 import { TROUBLE_NAMES, TROUBLES, type Trouble } from './edge-words.ts'
 import type { EdgeFinding, EdgeFleet, EdgeGroup, MemberState } from './fleet-types.ts'
+import { finding } from './fleet-types.ts'
+
+const DETAIL_CHARS_MAX = 400
 
 /**
  * What an edge reports about itself. It has no counters or times, so that the responses of most
  * edges are equal and can be merged.
  */
-export interface EdgeState {
-  readonly version: string
-  readonly findings: readonly EdgeFinding[]
-}
+export type EdgeState = Json<typeof edgeState>
+
+export const edgeState = z.object({
+  version: z.string().max(64),
+  findings: z
+    .array(finding.extend({ detail: z.string().max(DETAIL_CHARS_MAX) }))
+    .max(TROUBLE_NAMES.length)
+    // No kind of trouble may appear twice. The trouble `off` may not appear at all, because this edge has responded.
+    .refine(all => new Set(['off', ...all.map(({ trouble }) => trouble)]).size === all.length + 1),
+})
 
 /** The part of a node's report that is judged here. */
 export interface OwnState {
@@ -31,7 +42,6 @@ export interface OwnState {
   readonly conditions: readonly NodeProblem[]
 }
 
-export const DETAIL_CHARS_MAX = 400
 /**
  * An edge is behind if its data are older than this. The data of a healthy edge are up to about a
  * second old.

@@ -101,9 +101,9 @@ export class ByPath {
     // Use the finest tier that reaches back to `from`. If no tier does, the index is -1, for which
     // `at` returns the coarsest tier.
     const tier = TIERS.findIndex(({ span }) => from >= this.#now() - span)
-    const sums = {
-      names: new Map<string, OutcomeCounts>(),
-      paths: new Map<string, OutcomeCounts>(),
+    const sums: Record<keyof SiteCounts, Map<string, OutcomeCounts>> = {
+      names: new Map(),
+      paths: new Map(),
     }
     for (const [start, step] of this.#sites.get(site)?.at(tier) ?? []) {
       if (start < from || start >= end) continue

@@ -17,10 +17,16 @@ import { addSums } from '../../lib/pure/sums.ts'
 import type { MergedEdges } from '../../platform/gather/topic.ts'
 import { groupByReason } from '../../types/gateways/progress-text.ts'
 import { subjectOf } from '../model/health/backend.ts'
-import { BREAKDOWNS, DIMENSIONS, RANGES } from '../model/traffic/api-types.ts'
+import { BREAKDOWNS, RANGES } from '../model/traffic/api-types.ts'
 import { edgeProblems, edgeProblemsOf, mergeEdgeProblems } from '../model/traffic/problems.ts'
 import { compareBusiestFirst, OTHER, RankingsSum, type Row, RowSum } from './last-week/types.ts'
-import { type GatewayPart, gatewayRowOf, gatewayVerdict, missingDataReason } from './part.ts'
+import {
+  type GatewayPart,
+  gatewayRowOf,
+  gatewayVerdict,
+  missingDataReason,
+  rowSchema,
+} from './part.ts'
 import type { Sums } from './sums.ts'
 import type { Query } from './view.ts'
 import { SUBJECT_FIELDS } from './view.ts'
@@ -56,15 +62,7 @@ const counts = z.custom<number[]>(
     value.length <= STEPS_MAX &&
     value.every(row => Number.isFinite(row) && row >= 0 && row <= Number.MAX_SAFE_INTEGER),
 )
-/** The schema of `Row` in last-week/types.ts. */
-const row = z.object({
-  of: z.enum(DIMENSIONS),
-  name: text,
-  server: text,
-  sums: counts,
-  requests: counts,
-  errors: counts,
-})
+const row = rowSchema(text, counts)
 const ranking = z.array(z.tuple([text, count])).max(100)
 const unhealthyVerdict = z.object({
   health: z.enum(['failing', 'degraded', 'unknown', 'off']),

@@ -35,6 +35,7 @@ import { type Catalog, groupsOf, withCanaries } from './catalog.ts'
 import type { Outcome } from './collect/by-path-tally.ts'
 import { type EdgePart, edgeTrafficTopic, type TimedQuery, toEdgePart } from './edge-part.ts'
 import type { Monitor } from './health/monitor.ts'
+import type { GatheredParts } from './health/row-health.ts'
 import type { Intake, IntakeOptions } from './intake.ts'
 import type { History } from './last-week/history.ts'
 import type { HistoryResult } from './last-week/types.ts'
@@ -46,7 +47,7 @@ import {
   silentGateways,
   toQueryString,
 } from './part.ts'
-import { buildDetail, buildOverview, type GatheredParts } from './replies.ts'
+import { buildDetail, buildOverview } from './replies.ts'
 import { FleetRequests } from './requests/fleet-requests.ts'
 import { type ParsedLine, parseLine } from './requests/parse.ts'
 import { buildOwnUsage, mergeUsage, USAGE_SITES_MAX, type Usage, usageTopic } from './usage.ts'

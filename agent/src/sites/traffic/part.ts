@@ -14,7 +14,7 @@ import { namesText } from '../../lib/pure/format.ts'
 import type { Json } from '../../lib/pure/json-type.ts'
 import type { Gathered, Silence } from '../../platform/gather/topic.ts'
 import { serving } from '../../types/gateways/serving-status.ts'
-import type { Health, TrafficOverview } from '../model/traffic/api-types.ts'
+import type { Health, TrafficOverview, TrafficRow } from '../model/traffic/api-types.ts'
 import { DIMENSIONS } from '../model/traffic/api-types.ts'
 import type { Row } from './last-week/types.ts'
 import { countOf, totalOf } from './sums.ts'
@@ -32,6 +32,12 @@ const numbers = z
   .meta({ type: 'array', items: { type: 'number' } }) as z.ZodType<number[]>
 const ranking = z.array(z.tuple([z.string(), z.number()]))
 
+/** The schema of a `Row`. The responses of edges have tighter limits than those of members. */
+export function rowSchema(text: z.ZodString, sums: z.ZodType<number[]>) {
+  const series = { of: z.enum(DIMENSIONS), name: text, server: text }
+  return z.object({ ...series, sums, requests: sums, errors: sums })
+}
+
 export const gatewayPartSchema = z.object({
   // These are the fields of `serving` in `/status`: the state of nginx, and the gateway's problems.
   ...serving.shape,
@@ -48,16 +54,7 @@ export const gatewayPartSchema = z.object({
     .describe('How many seconds back the counts reach; null if there are none.'),
   lostSeconds: z.number(),
   curve: z.array(numbers),
-  rows: z.array(
-    z.object({
-      of: z.enum(DIMENSIONS),
-      name: z.string(),
-      server: z.string(),
-      sums: numbers,
-      requests: numbers,
-      errors: numbers,
-    }),
-  ),
+  rows: z.array(rowSchema(z.string(), numbers)),
   notes: z.object({ refusals: ranking, paths: ranking, addresses: ranking }),
 })
 
@@ -113,10 +110,7 @@ function silenceText({ reason, status, detail }: Silence): string {
 }
 
 /** The value of the column `health`, with its cause. The cause is empty if the health is `ok`. */
-export interface Verdict {
-  readonly health: Health
-  readonly cause: string
-}
+export type Verdict = Pick<TrafficRow, 'health' | 'cause'>
 
 export const OK: Verdict = { health: 'ok', cause: '' }
 export const healthVerdict = (health: Health, cause: string): Verdict => ({ health, cause })

@@ -11,9 +11,9 @@
  * *window* is the queried period, divided into time steps. The *catalog* is a summary of the stored
  * sites and pools.
  */
+
 import { namesText } from '../../lib/pure/format.ts'
 import { addSums } from '../../lib/pure/sums.ts'
-import type { SiteJudge } from '../model/health/site.ts'
 import type {
   Breakdown,
   Dimension,
@@ -23,6 +23,7 @@ import type {
 } from '../model/traffic/api-types.ts'
 import { type Catalog, groupsOf } from './catalog.ts'
 import type { Ranking } from './collect/busiest.ts'
+import type { GatheredParts } from './health/row-health.ts'
 import { type MergedEdgeReport, RowHealth } from './health/row-health.ts'
 import type { Row, Selector, Series } from './last-week/types.ts'
 import { compareBusiestFirst, RankingsSum, type ReadonlyRow, RowSum } from './last-week/types.ts'
@@ -36,22 +37,8 @@ import {
   toApiFigures,
   totalOf,
 } from './sums.ts'
-import { CallerView, type Query } from './view.ts'
+import { CallerView } from './view.ts'
 import { countedSeconds, type Window, windowOf } from './window.ts'
-
-/** The responses of the gateways to one query. */
-export interface GatheredParts {
-  readonly query: Query
-  /** The time of the query, in Unix milliseconds. */
-  readonly now: number
-  readonly catalog: Catalog
-  readonly parts: readonly GatewayPart[]
-  /** Null if no edge has responded. */
-  readonly edges: MergedEdgeReport | null
-  /** The gateways that did not respond, each with the reason. */
-  readonly silent: TrafficOverview['missing']
-  readonly judge: SiteJudge
-}
 
 /** Builds the overview, with one row for each site, pool, backend, gateway or group. */
 export function buildOverview(gathered: GatheredParts, by: Breakdown): TrafficOverview {

@@ -14,6 +14,8 @@ import { CLIENTS_MAX, type StreamClient, USAGE_SECONDS } from './usage.ts'
 /** Sessions are counted in steps of this length, so that old ones can expire. */
 const STEP_SECONDS = 300
 
+type Sites = Pick<Catalog, 'sites'>
+
 interface Client {
   /** The numbers of sessions, by the first second of their step. */
   readonly counts: Map<number, number>
@@ -31,7 +33,7 @@ export class StreamClients {
   }
 
   /** Adds the successful sessions of one second. */
-  add({ second, sites }: Tally, catalog: Pick<Catalog, 'sites'>): void {
+  add({ second, sites }: Tally, catalog: Sites): void {
     for (const site of this.#sites.keys()) if (!catalog.sites.has(site)) this.#sites.delete(site)
     for (const [site, { outcomes }] of sites) {
       if (!catalog.sites.get(site)?.isStream) continue
@@ -45,7 +47,7 @@ export class StreamClients {
   /** Returns the clients of each TCP or UDP site among `names`, the busiest first. */
   async of(
     names: readonly string[],
-    catalog: Pick<Catalog, 'sites'>,
+    catalog: Sites,
     now: number,
   ): Promise<Map<string, StreamClient[]>> {
     const streams = names.filter(name => catalog.sites.get(name)?.isStream)

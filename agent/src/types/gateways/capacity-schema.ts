@@ -1,4 +1,4 @@
-/** The types of capacity.ts in JSON. Apart from them, so that the page needs no zod. */
+/** What nginx can hold, and what it uses. sites/model/gateways/capacity.ts computes with it. */
 import { z } from 'zod'
 import type { Json } from '../../lib/pure/json-type.ts'
 
@@ -12,7 +12,9 @@ export const siteBudgetSchema = z
     connections: count.describe('`worker_connections`.'),
     openFiles: count.describe('That each worker may have.'),
     temporaryMb: count.describe("Free for nginx's temporary files, about."),
+    // `temporaryMb` is then what they have left.
     isDiskFilling: z.boolean().optional().describe('Those files have taken half of the space.'),
+    // The line `worker_connections` then has our comment, by which the operator agrees to small shares.
     isRaised: z.boolean().optional().describe('raft-nginx has raised the limits of nginx.'),
     requests: count.describe('That each worker processes at a time, for all sites together.'),
     connectionShare: count.describe('The percentage of those for a site without that option.'),

@@ -138,7 +138,7 @@ export async function serve(
     gather,
   })
   const watches = new Watches(feed)
-  recorder.start({})
+  recorder.start()
   const certificates = idleCertificates(node, feed, directory)
   const mounted = mountFeatures({
     tokens,

@@ -7,6 +7,7 @@ import t from 'tap'
 import { ALERT_LIMITS, conditionsOf, evaluateAlerts } from '../../../src/platform/conditions.ts'
 import type { CurveName, Fleet, FleetHistory } from '../../../src/sites/status/fleet-types.ts'
 import { CONFIG_SYNC_FAULTS, testGatewayAlerts } from '../../../src/sites/status/own-part.ts'
+import { ALERTS as ALERT_TABLE } from '../../../src/types/alerts.ts'
 import { STEP_MS } from '../../../src/types/recording.ts'
 import { FIGURES } from '../../../ui/status/figures.ts'
 import { serve, WAYS } from '../../server/http/harness.ts'
@@ -114,11 +115,8 @@ t.test('each figure has one name in the dashboard, in the manual and on the page
 })
 
 t.test('the problems of the fleet are the alerts, with their limits', async t => {
-  const namesIn = (text: string) => text.match(/(?<=alert: |\| ')RaftNginx\w+/g) ?? []
-  t.strictSame(
-    new Set([...namesIn(read('src/types/alerts.ts')), ...NOT_OF_FLEET]),
-    new Set(namesIn(ALERTS)),
-  )
+  const namesIn = (text: string) => text.match(/(?<=alert: )RaftNginx\w+/g) ?? []
+  t.strictSame(new Set([...Object.keys(ALERT_TABLE), ...NOT_OF_FLEET]), new Set(namesIn(ALERTS)))
   const { leaderChanges, leaderChangesMinutes, persistSeconds, persistMinutes, certificateDays } =
     ALERT_LIMITS
   const healthy = {

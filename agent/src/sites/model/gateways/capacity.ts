@@ -11,33 +11,17 @@
  */
 
 import { thousands } from '../../../lib/pure/format.ts'
+import type { Json } from '../../../lib/pure/json-type.ts'
 import { RAISED_LIMITS } from '../../../nginx/config/raised-limits.ts'
+import type { siteBudgetSchema } from '../../../types/gateways/capacity-schema.ts'
 import { isProxied } from '../sites/machines.ts'
 import { DEFAULT_SHARES } from '../sites/options/shares.ts'
 import type { Site } from '../sites/site.ts'
 
-export interface HostCapacity {
-  readonly workers: number
-  /** `worker_connections` */
-  readonly connections: number
-  /** that each worker may have */
-  readonly openFiles: number
-  /** free for request bodies and buffered responses */
-  readonly temporaryMb: number
-  /** Temporary files have taken half of the space. `temporaryMb` is then what they have left. */
-  readonly isDiskFilling?: boolean | undefined
-  /** The line `worker_connections` has our comment, by which the operator agrees to small shares. */
-  readonly isRaised?: boolean | undefined
-}
-
+/** What nginx can hold, and the sites' default share of it. */
+export type SiteBudget = Json<typeof siteBudgetSchema>
+export type HostCapacity = Omit<SiteBudget, 'requests' | 'connectionShare'>
 export type Space = Pick<HostCapacity, 'temporaryMb' | 'isDiskFilling'>
-
-export interface SiteBudget extends HostCapacity {
-  /** that one worker processes at a time, for all sites together */
-  readonly requests: number
-  /** the percentage of `requests` for a site without `connectionShare` */
-  readonly connectionShare: number
-}
 
 /** The largest number that `limit_conn` takes. */
 export const LIMIT_MAX = 65_535

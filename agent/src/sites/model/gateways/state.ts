@@ -1,6 +1,7 @@
 /** What a gateway's report means. Imports no schema, so that the page can use it. */
 
 import { UPGRADE_UNFINISHED } from '../../../lib/pure/releases.ts'
+import type { AlertName } from '../../../types/alerts.ts'
 import {
   CONDITION_LIMITS,
   type Condition,
@@ -15,17 +16,16 @@ import type {
   SiteProblem,
 } from '../../../types/gateways/rules-status.ts'
 import { capacityWarnings } from './capacity.ts'
-import type { EdgeRules, FleetRules } from './report.ts'
+import type { EdgeRules, FleetRules, MemberRules } from './report.ts'
 
 /** What differs on an nginx without shared memory. */
 const WITHOUT_MEMORY =
   'no shared memory: changes need a reload, limits count for each gateway, and hits are not counted'
 
+type AllRules = Pick<FleetRules, 'gateways' | 'edges'>
+
 /** Members and edges in one form. */
-export function allGateways({
-  gateways,
-  edges = [],
-}: Pick<FleetRules, 'gateways' | 'edges'>): EdgeRules[] {
+export function allGateways({ gateways, edges = [] }: AllRules): EdgeRules[] {
   return [...gateways.map(({ node, ...rest }) => ({ nodes: [node], ...rest })), ...edges]
 }
 
@@ -83,9 +83,7 @@ export function hasProblem(report: GatewayReport): boolean {
 }
 
 /** The alert that holds for a gateway's rules; null if none does. */
-export function alertOf(
-  report: GatewayReport,
-): 'RaftNginxRulesNotInForce' | 'RaftNginxRulesNotCompiled' | null {
+export function alertOf(report: GatewayReport): AlertName | null {
   if (report.state === 'behind') return 'RaftNginxRulesNotInForce'
   return hasProblem(report) ? 'RaftNginxRulesNotCompiled' : null
 }
@@ -122,17 +120,10 @@ function waitingNote(report: GatewayReport): string {
 // The conversions between conditions and the fields of a report that carry them: `waiting`, `problem`, `failure` and `siteProblems`.
 
 /** The fields by which a compiler or a gateway tells its conditions. */
-export interface StatusFields {
-  readonly conditions?: readonly Condition[] | undefined
-  readonly waiting: string
-  readonly problem: string
-}
+export type StatusFields = Pick<GatewayRules, 'conditions' | 'waiting' | 'problem'>
 
 /** The fields of a gateway that gives no report. */
-export interface FailureFields {
-  readonly failure: string
-  readonly reason?: string | undefined
-}
+export type FailureFields = Pick<MemberRules, 'failure' | 'reason'>
 
 export type SiteCondition = Condition & Pick<SiteProblem, 'sites' | 'isServed'>
 
@@ -148,15 +139,9 @@ const NOT_READY_PATTERNS: readonly (readonly [Reason, RegExp])[] = [
 ]
 
 /** To send: the conditions, and the texts that follow from them. */
-export function statusFields(conditions: readonly Condition[]): StatusFields & {
-  readonly conditions: readonly Condition[]
-} {
-  const waiting = conditions.find(({ severity }) => severity === 'waiting')
-  return {
-    conditions,
-    waiting: waiting?.message ?? '',
-    problem: messagesOf(conditions, 'problem'),
-  }
+export function statusFields(conditions: readonly Condition[]): StatusFields {
+  const waiting = conditions.find(({ severity }) => severity === 'waiting')?.message ?? ''
+  return { conditions, waiting, problem: messagesOf(conditions, 'problem') }
 }
 
 export function conditionsOf({ conditions = [] }: StatusFields): readonly Condition[] {
@@ -167,11 +152,8 @@ export function conditionsOf({ conditions = [] }: StatusFields): readonly Condit
  * The log index up to which nginx runs the sites, and all else that needs a reload. Null: not known, which never counts as reloaded.
  * A report has no `reloaded` if its compiler is absent or does not tell it. The files that nginx runs are then the best evidence.
  */
-export function reloadedIndex({
-  reloaded,
-  compiled,
-}: Pick<GatewayRules, 'reloaded' | 'compiled'>): number | null {
-  return reloaded ?? compiled
+export function reloadedIndex(rules: Pick<GatewayRules, 'reloaded' | 'compiled'>): number | null {
+  return rules.reloaded ?? rules.compiled
 }
 
 /** To send, for a gateway that gives no report. */

@@ -60,11 +60,8 @@ export interface SiteHealth extends Pick<SiteStatus, 'state' | 'problems'> {
 /** Judges a stored site on these gateways, or on all. Returns null for any other name. */
 export type SiteJudge = (name: string, nodes?: ReadonlySet<string>) => SiteHealth | null
 
-interface Finding {
-  readonly state: State
-  readonly loss: Loss
-  readonly problems: readonly string[]
-}
+/** The verdict on one part of a site. */
+type PartHealth = Omit<SiteHealth, 'unobserved'>
 
 const WORST_FIRST: readonly State[] = ['down', 'degraded', 'pending']
 /** A gateway that is behind for one of these reasons is expected to apply the change soon. */
@@ -107,7 +104,7 @@ export function lossByFault({ isDown, backends, problem }: Omit<SiteFault, 'site
   return backends?.areAllDown || problem === DISK_FULL ? LOSS.part : LOSS.none
 }
 
-function finding(loss: Loss, problems: readonly string[], isUnderWay = false): Finding {
+function finding(loss: Loss, problems: readonly string[], isUnderWay = false): PartHealth {
   if (loss === LOSS.all) return { state: 'down', loss, problems }
   return { state: isUnderWay ? 'pending' : 'degraded', loss, problems }
 }
@@ -122,7 +119,7 @@ function lossByObstacle({ site, pools }: SiteFacts, gateway: Behind): Loss {
   return leavesPartUnserved(gateway) ? LOSS.part : LOSS.none
 }
 
-function gatewayFindings(facts: SiteFacts, { total, behind, failures }: Verdict): Finding[] {
+function gatewayFindings(facts: SiteFacts, { total, behind, failures }: Verdict): PartHealth[] {
   if (total === 0) return [finding(LOSS.all, [noGatewayText(facts.gateways)])]
   if (failures.length === 0) return []
   const losses = behind.map(gateway => lossByObstacle(facts, gateway))
@@ -136,7 +133,7 @@ function partOrNone(losses: readonly Loss[]): Loss {
   return losses.some(loss => loss !== LOSS.none) ? LOSS.part : LOSS.none
 }
 
-function certificateFindings({ certificate }: SiteFacts): Finding[] {
+function certificateFindings({ certificate }: SiteFacts): PartHealth[] {
   if (certificate === null || !isCertificateProblem(certificate)) return []
   const { state, summary } = certificate
   const isUnderWay = state === 'waiting' || state === 'ordering'
@@ -149,7 +146,7 @@ function isPoolDown({ servers }: Pool): boolean {
 }
 
 /** A pool without a healthy backend takes the site down if it serves `/` or is the only pool. */
-function poolFindings({ pools }: SiteFacts, pool: Pool): Finding[] {
+function poolFindings({ pools }: SiteFacts, pool: Pool): PartHealth[] {
   const { name, paths, servers } = pool
   const up = servers.filter(({ state }) => state === 'up')
   const dead = up.filter(({ healthy }) => healthy === false)
@@ -164,7 +161,7 @@ function poolFindings({ pools }: SiteFacts, pool: Pool): Finding[] {
 }
 
 /** The faults take the site down if no gateway is left that has loaded the site and serves it. */
-function faultFindings(facts: SiteFacts, { total, behind }: Verdict): Finding[] {
+function faultFindings(facts: SiteFacts, { total, behind }: Verdict): PartHealth[] {
   const unexplained = facts.faults.filter(fault => !isExplainedByPool(facts, fault))
   if (unexplained.length === 0) return []
   const notLoaded = behind.filter(gateway => lossByObstacle(facts, gateway) === LOSS.all)

@@ -201,7 +201,7 @@ export class EveryGateway {
   /** Sends the query to all gateways of the group, and returns the responses that arrive. */
   async #ask(
     query: LocalQuery,
-    group: string | undefined,
+    group?: string,
   ): Promise<{ node: string; answer: LocalResponse }[]> {
     const among = (node: string): boolean => this.#options.isIn(node, group)
     const scope = { among, lostLinkMs: LOST_LINK_MS }

@@ -76,9 +76,7 @@ const NAME_CHARS_MAX = 100
 const NO_LEADER = { alert: 'RaftNginxNoLeader', node: null } as const
 export const NO_LEADER_ID = problemId(NO_LEADER)
 
-export interface EndedProblem extends OpenProblem {
-  readonly until: number
-}
+export type EndedProblem = OpenProblem & { readonly until: number }
 
 /** The content of one message. */
 export interface News {

@@ -101,11 +101,9 @@ export class LostPages {
   add(name: string, at: number, tally: SiteTally, { sites }: Catalog): void {
     const site = sites.get(name)
     if (site === undefined) return
-    const previous = this.#bySite.get(name)
-    const state: SiteState =
-      previous?.index === site.index
-        ? previous
-        : { index: site.index, names: new Set(), paths: new Set(), streak: null }
+    let state = this.#bySite.get(name)
+    if (state?.index !== site.index)
+      state = { index: site.index, names: new Set(), paths: new Set(), streak: null }
     this.#bySite.set(name, state)
 
     for (const outcome of FAILURE_OUTCOMES) {

@@ -91,15 +91,11 @@ export class PathFailures {
   #unresolvedFailure(site: string, now: number): PathFailure | undefined {
     const known = this.failing.get(site)
     if (!known?.hasErrors || this.#expiringSites.has(site)) return undefined
-    const { names, paths } = this.#byPath.counts(
-      site,
-      now - Math.max(...PATH_LIMITS.seconds),
-      now + 1,
-    )
+    const from = now - Math.max(...PATH_LIMITS.seconds)
+    const { names, paths } = this.#byPath.counts(site, from, now + 1)
     const counts = (known.text.startsWith('/') ? paths : names).get(known.text)
-    return counts && successesOf(counts) + counts.redirects + counts.notFound > 0
-      ? undefined
-      : known
+    const hasResponded = counts && successesOf(counts) + counts.redirects + counts.notFound > 0
+    return hasResponded ? undefined : known
   }
 
   #findFailure(site: string, now: number): PathFailure | undefined {

@@ -13,13 +13,13 @@ import { backendHealth, subjectOf } from '../../model/health/backend.ts'
 import type { SiteHealth, SiteJudge } from '../../model/health/site.ts'
 import { joinProblems } from '../../model/problems.ts'
 import { errorsHint } from '../../model/sites/problems.ts'
-import type { Health, TrafficFigures } from '../../model/traffic/api-types.ts'
+import type { Health, TrafficFigures, TrafficOverview } from '../../model/traffic/api-types.ts'
 import { reportOfEdges } from '../../model/traffic/problems.ts'
 import { type Catalog, groupsOf, type KnownBackend } from '../catalog.ts'
 import type { EdgePart } from '../edge-part.ts'
 import { OTHER, type Series } from '../last-week/types.ts'
 import { type GatewayPart, gatewayVerdict, healthVerdict, OK, type Verdict } from '../part.ts'
-import type { Subject } from '../view.ts'
+import type { Query } from '../view.ts'
 
 /**
  * The merged report of all edges that responded, with their names. `down` lists
@@ -28,11 +28,17 @@ import type { Subject } from '../view.ts'
  */
 export type MergedEdgeReport = EdgePart & { readonly names: readonly string[] }
 
-interface RowFacts {
-  readonly query: Subject
+/** The responses of the gateways to one query. */
+export interface GatheredParts {
+  readonly query: Query
+  /** The time of the query, in Unix milliseconds. */
+  readonly now: number
   readonly catalog: Catalog
   readonly parts: readonly GatewayPart[]
+  /** Null if no edge has responded. */
   readonly edges: MergedEdgeReport | null
+  /** The gateways that did not respond, each with the reason. */
+  readonly silent: TrafficOverview['missing']
   readonly judge: SiteJudge
 }
 
@@ -46,7 +52,7 @@ const SITE_WORDS: Readonly<Record<SiteHealth['state'], Verdict>> = {
 }
 
 export class RowHealth {
-  readonly #facts: RowFacts
+  readonly #facts: GatheredParts
   /** The health of each gateway that has responded. */
   readonly #gateways = new Map<string, Health>()
   /** The gateways to which the query is limited, if it is. */
@@ -61,7 +67,7 @@ export class RowHealth {
   /** The cause of each failing backend, by `POOL ADDRESS`. */
   readonly #failures = new Map<string, string>()
 
-  constructor(facts: RowFacts) {
+  constructor(facts: GatheredParts) {
     const { query, parts: members, edges } = facts
     this.#facts = facts
     for (const member of members) this.#gateways.set(member.node, gatewayVerdict(member).health)

@@ -24,11 +24,6 @@ const CALLS_MAX = 32
 /** A repeated warning is logged at most once in this time. */
 const WARNING_REPEAT_MS = 600_000
 
-interface Waiter {
-  resolve(result: unknown): void
-  reject(error: Error): void
-}
-
 /** If the worker thread fails, the waiting calls reject, and the next call starts a new thread. */
 export class History {
   readonly #file: string | null
@@ -40,7 +35,7 @@ export class History {
   #isClosed = false
   #worker: Worker | null = null
   /** The calls that wait for the worker, which responds in order. */
-  readonly #waiters: Waiter[] = []
+  readonly #waiters: { resolve(result: unknown): void; reject(error: Error): void }[] = []
   #warned = { message: '', at: 0 }
 
   /** @param file null keeps the history in memory */

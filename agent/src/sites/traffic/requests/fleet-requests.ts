@@ -31,34 +31,31 @@ import {
   STATUS_FILTER_HINT,
   TEXT_CHARS_MAX,
 } from '../../model/traffic/requests.ts'
-import { type ByPath, rankedBy } from '../by-path.ts'
-import type { Catalog, KnownSite } from '../catalog.ts'
+import { rankedBy } from '../by-path.ts'
+import type { KnownSite } from '../catalog.ts'
 import { isError } from '../collect/by-path-tally.ts'
 import type { BackendWatch } from '../health/backend-watch.ts'
+import type { IntakeOptions } from '../intake.ts'
 import { silentGateways, toQueryString } from '../part.ts'
 import { CallerView } from '../view.ts'
 import { causeOf } from './cause.ts'
 import { parseLine } from './parse.ts'
-import type { KeptLine, RecentLines } from './recent.ts'
+import type { KeptLine } from './recent.ts'
 
 export const OWN_REQUESTS_PATH = `${REQUESTS_PATH}/self`
 /** The maximum number of queries that run at the same time. */
 export const REQUEST_QUERIES_MAX = 32
 
-export interface FleetRequestsOptions {
+export interface FleetRequestsOptions extends Pick<IntakeOptions, 'recent' | 'byPath' | 'catalog'> {
   readonly clock: { wallMs(): number }
   readonly gather: Gather
-  readonly recent: RecentLines
   /** The results of the agent's test connections to failing backends. */
   readonly monitor: { readonly backends: Pick<BackendWatch, 'connectAt'> }
-  /** The request counts of the last hour, by path. */
-  readonly byPath: ByPath
   /**
    * Returns why the agent cannot read this gateway's traffic log, so that its requests are missing.
    * Returns null if the agent can, or if this host has no nginx.
    */
   uncounted(): string | null
-  catalog(): Promise<Catalog>
 }
 
 const TIMEOUT_MS = 3_000
@@ -178,6 +175,7 @@ export class FleetRequests {
     // The site's settings help to explain a failure, but only if they have not changed since the
     // request. `siteIndex` was the log index of the site's last change at that time.
     const settings = siteIndex === site?.index ? site?.settings : undefined
+    const facts = { mayUseTls, checkOf, settings, isStream: site?.isStream }
     return {
       // `runId` identifies this process, and `number` is the line's serial number in it.
       id: `${recent.runId}-${number}`,
@@ -194,9 +192,7 @@ export class FleetRequests {
       bytes,
       backend: last && view.hasPool(line.pool) ? truncate(last.backend) : null,
       backendStatus: last?.hasHeader && last.status <= 999 ? last.status : null,
-      cause: truncate(
-        causeOf(line, outcome, { mayUseTls, checkOf, settings, isStream: site?.isStream }),
-      ),
+      cause: truncate(causeOf(line, outcome, facts)),
     }
   }
 }
