@@ -19,7 +19,6 @@ import { areAllOff, namesBehind, siteVerdict } from '../model/sites/gateways.ts'
 import { poolsOf } from '../model/sites/parts.ts'
 import { probe, SiteRequests } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
-import { upAddresses } from '../pools/guards.ts'
 import {
   awaitRemoval,
   awaitSites,
@@ -171,7 +170,9 @@ async function siteStatuses(
     const pool = (after('pool').get(name)?.rule ?? { servers: [] }) as Pool
     const { check, group } = requests.poolWithSiteRequest(name, pool)
     // Unix sockets are not probed, because each gateway has its own.
-    const up = upAddresses(pool).filter(address => !address.startsWith('unix:'))
+    const up = pool.servers.flatMap(({ address, state }) =>
+      state === 'up' && !address.startsWith('unix:') ? address : [],
+    )
     return [name, await probe(context, up, { check, group }).catch(() => [])] as const
   })
   const [sites, results] = await Promise.all([

@@ -25,7 +25,7 @@ import { streamSubjectsOf } from './sessions.ts'
 import { audiencesOf, chooseFirstStageGateways, stageSizes } from './stages.ts'
 import type { StoredRollout } from './store.ts'
 
-interface DriverOptions extends RolloutServices {
+export interface DriverOptions extends RolloutServices {
   readonly replay: Replay | null
   readonly moves: Moves
   readonly observer: Observer

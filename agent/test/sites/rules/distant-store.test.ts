@@ -12,7 +12,7 @@ import { type Author, CLUSTER_AUTHOR } from '../../../src/sites/changes/rule-wri
 import type { RuleChange } from '../../../src/sites/model/rules/api-types.ts'
 import { DENY } from '../../../src/sites/rules/kinds/address-lists.ts'
 import { Driver, type DriverOptions } from '../../../src/sites/stages/driver.ts'
-import { createStager, type StagerOptions } from '../../../src/sites/stages/stager.ts'
+import { createStager } from '../../../src/sites/stages/stager.ts'
 import { readRollouts } from '../../../src/sites/stages/store.ts'
 import { Scopes } from '../../../src/types/scopes.ts'
 import { DistantNode } from '../../server/http/distant-node.ts'
@@ -31,7 +31,7 @@ function bookOn(node: DistantNode): RuleBook {
     logger: { info() {}, warn() {}, error() {} },
   })
   const gatewaysIn = () => ['node0']
-  book.staged.stager = createStager({ node, book, clock, gatewaysIn } as unknown as StagerOptions)
+  book.staged.stager = createStager({ node, book, clock, gatewaysIn } as never, {} as never)
   return book
 }
 

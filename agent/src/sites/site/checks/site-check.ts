@@ -1,5 +1,5 @@
 /**
- * The framework for site checks, which find likely mistakes in a site that is valid. The other
+ * Runs the checks of sites, which find likely mistakes in a site that is valid. The other
  * files of this folder define the checks, and list.ts lists them.
  *
  * A check gets a site and yields `Remark`s: a field, a message and a remedy. This file wraps the

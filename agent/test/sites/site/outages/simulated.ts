@@ -152,12 +152,11 @@ export class SimulatedFleet {
     return new Sites({
       storeUrls: () => [],
       book: this.#book,
-      gateways: { reportsWithShortWait, local } as never,
+      gateways: { reportsWithShortWait, local, ownHealth: () => own.monitor.faults } as never,
       certificates: { refresh: async () => {}, stateOf: () => this.certificate } as never,
       prober: {} as never,
       settings: {} as never,
       self: { id, isEdge: false },
-      ownHealth: () => own.monitor.faults,
     })
   }
 }
