@@ -6,7 +6,6 @@ import { STATE_MIB } from '../../../types/machines.ts'
 import { fullProblem, SEE_SHOW } from '../../shared/client-problems.ts'
 import type { Found } from '../../shared/effect-problems.ts'
 import { type Findings, HEAP_SHARE } from '../../shared/protocol.ts'
-import type { DeployedMachine } from '../machine.ts'
 import type { Current } from '../records.ts'
 import { sendsCommands } from '../view.ts'
 
@@ -55,10 +54,10 @@ const REMEDY = 'Let the route pass that work to waitUntil before it responds, an
 
 /** The problem of a route that calls a command after its response has begun, on a node from which the request must move. */
 export function lateCommandProblems(
-  { findings }: DeployedMachine,
+  { hasLateCommand }: Findings,
   { head }: Current,
   status: NodeStatus,
 ): Found[] {
-  if (!findings.hasLateCommand || (head.database && sendsCommands(status))) return []
+  if (!hasLateCommand || (head.database && sendsCommands(status))) return []
   return [['late-command', RISK, `${REMEDY}; or serve the route only from voters`]]
 }

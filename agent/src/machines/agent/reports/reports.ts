@@ -180,7 +180,7 @@ export class Reports {
     const found: Found[] = [
       ...(problemsOfHost(machine, this.#machines.sandbox) ??
         problemsOfNode(machine, current, this.#agent.clock.clusterMs())),
-      ...lateCommandProblems(machine, current, status),
+      ...lateCommandProblems(machine.findings, current, status),
       ...(status.role === 'leader' ? problemsOfState(machine, current) : []),
       ...problemsOfHandlers(machine, this.#agent.clock.now()),
     ]
