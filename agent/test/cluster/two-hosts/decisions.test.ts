@@ -89,7 +89,7 @@ t.test('only a declaration of its own voter about its own data fences a node', a
       identity: { incarnation: 'a' },
       logger,
       node: { status: () => configurationOf({ a: 'voter', b: 'voter', r: 'edge' }) },
-      engine: { machine: { applied: () => ZERO_POSITION } },
+      engine: { stateMachine: { applied: () => ZERO_POSITION } },
       ledger: { get: (name: string) => (name.startsWith('member/') ? line : null) },
     } as unknown as TakeoverDetectorOptions['agent']
     const takeover = { isFenced: false }
