@@ -3,7 +3,6 @@
  * `agent/docs/alerts.yml` has the same alerts for Prometheus. This file imports no schema, so that the page can use it.
  */
 import type { Reason } from './gateways/reasons.ts'
-import type { FleetProblem } from './problems.ts'
 
 /** The fields of `/status` in which features report their `problems`, in the order of the list. */
 export const PROBLEM_SOURCES = [
@@ -22,6 +21,23 @@ export type ProblemSource = (typeof PROBLEM_SOURCES)[number]
 
 /** Begins the name of the problem of a state machine whose handlers fail. */
 export const FAILING_MACHINE = 'failing'
+
+/**
+ * The kinds of trouble that an edge can have, the worst first, with the words that users see. An
+ * edge is `off` if it does not respond, and `cannot-follow` if it does not follow the log.
+ */
+export const TROUBLES = {
+  off: 'off',
+  'cannot-follow': 'cannot follow',
+  nginx: 'nginx in trouble',
+  rules: 'rules in trouble',
+  behind: 'behind',
+  host: 'host in trouble',
+  'old-version': 'old version',
+} as const
+
+export type Trouble = keyof typeof TROUBLES
+export const TROUBLE_NAMES = Object.keys(TROUBLES) as [Trouble, ...Trouble[]]
 
 export interface Advice {
   /** In the title, `…` is replaced by the names of the members. */
@@ -45,7 +61,7 @@ interface Alert extends Advice {
    */
   readonly joined?: 'cluster' | 'traffic'
   /** The kind of trouble that it means for an edge. `site` lists it as a problem of a site or pool instead. */
-  readonly onEdge?: 'cannot-follow' | 'nginx' | 'rules' | 'host' | 'site'
+  readonly onEdge?: Trouble | 'site'
 }
 
 const NOT_READY = {
@@ -409,7 +425,14 @@ const UNKNOWN: Advice = {
   remedy: 'See `raft-nginx status` on its host.',
 }
 
-export function adviceFor({ alert, reason }: Pick<FleetProblem, 'alert' | 'reason'>): Advice {
+/** The fields of a problem that decide its advice and its urgency. */
+interface Judged {
+  readonly alert: string
+  readonly reason?: string | undefined
+  readonly sites?: readonly string[] | undefined
+}
+
+export function adviceFor({ alert, reason }: Judged): Advice {
   return ADVICE_BY_REASON[reason as Reason] ?? ROWS.get(alert) ?? UNKNOWN
 }
 
@@ -417,12 +440,12 @@ export function adviceFor({ alert, reason }: Pick<FleetProblem, 'alert' | 'reaso
  * A problem is urgent if its advice has the tone `bad`, or if the problem affects sites, which its
  * field `sites` then lists.
  */
-export function isUrgent(problem: Pick<FleetProblem, 'alert' | 'reason' | 'sites'>): boolean {
+export function isUrgent(problem: Judged): boolean {
   return adviceFor(problem).tone === 'bad' || problem.sites !== undefined
 }
 
 /** Returns a sort key that puts the worst problems first. */
-export function problemSortKey(problem: Pick<FleetProblem, 'alert' | 'reason' | 'sites'>): number {
+export function problemSortKey(problem: Judged): number {
   const order = Object.keys(ALERTS)
   return order.indexOf(problem.alert) + (isUrgent(problem) ? 0 : order.length + 1)
 }

@@ -1,7 +1,8 @@
 /** One edge, and its place in the tree. */
 import type { ComponentChildren, JSX } from 'preact'
-import { EDGES_PATH, TROUBLES } from '../../src/sites/status/edge-words.ts'
+import { EDGES_PATH } from '../../src/sites/status/edge-words.ts'
 import type { EdgeDetail } from '../../src/sites/status/fleet-types.ts'
+import { TROUBLES } from '../../src/types/alerts.ts'
 import { labelText } from '../../src/types/rules/groups.ts'
 import { formatBytes, formatMs, formatTime, NONE } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'

@@ -1,12 +1,9 @@
 /** The edges: their groups, the outliers, and a list to search. Nothing in a cluster without edges. */
 import type { JSX } from 'preact'
-import {
-  EDGES_PATH,
-  edgesSummary,
-  TROUBLES,
-  type Trouble,
-} from '../../src/sites/status/edge-words.ts'
+import { EDGES_PATH, edgesSummary } from '../../src/sites/status/edge-words.ts'
 import type { EdgeFleet, EdgeGroup } from '../../src/sites/status/fleet-types.ts'
+import type { Trouble } from '../../src/types/alerts.ts'
+import { TROUBLES } from '../../src/types/alerts.ts'
 import type { Tone } from '../lib/condition.ts'
 import { formatNumber, NONE } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'

@@ -1,31 +1,9 @@
-/**
- * The words with which `raft-nginx status` and the web page describe the edges: the kinds of
- * trouble, and the one-line summary. This file imports no zod schema, so that the page does not
- * have to load zod.
- */
+/** How `raft-nginx status` and the web page sum up the edges. This file imports no zod schema, so that the page can use it. */
 
 import { thousands } from '../../lib/pure/format.ts'
-import type { EdgeFleet } from './commands.ts'
-import type { Fleet } from './fleet-types.ts'
+import type { EdgeFleet, Fleet } from './fleet-types.ts'
 
 export const EDGES_PATH = '/v1/fleet/edges'
-
-/**
- * The kinds of trouble that an edge can have, the worst first, with the words that users see. An
- * edge is `off` if it does not respond, and `cannot-follow` if it does not follow the log.
- */
-export const TROUBLES = {
-  off: 'off',
-  'cannot-follow': 'cannot follow',
-  nginx: 'nginx in trouble',
-  rules: 'rules in trouble',
-  behind: 'behind',
-  host: 'host in trouble',
-  'old-version': 'old version',
-} as const
-
-export type Trouble = keyof typeof TROUBLES
-export const TROUBLE_NAMES = Object.keys(TROUBLES) as [Trouble, ...Trouble[]]
 
 /** Returns a line such as `1,000 edges: 996 well, 2 off, 2 in trouble; version 1.2.0`. */
 export function edgesSummary({ total, failure, off, troubled, versions }: EdgeFleet): string {

@@ -19,7 +19,7 @@ import { type MergedEdges, type Query, silentNames } from '../../platform/gather
 import type { Tree, TreePosition } from '../../platform/gather/tree.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Store } from '../../server/site-manager/interface.ts'
-import { alertNamed } from '../../types/alerts.ts'
+import { alertNamed, TROUBLE_NAMES } from '../../types/alerts.ts'
 import { CUT_OFF } from '../../types/gateways/progress-text.ts'
 import { EDGE_OFFLINE } from '../../types/gateways/reasons.ts'
 import type { ServingProblem } from '../../types/gateways/serving-status.ts'
@@ -32,7 +32,6 @@ import {
   mergeEdgeProblems,
   reportOfEdges,
 } from '../model/traffic/problems.ts'
-import { TROUBLE_NAMES } from './edge-words.ts'
 import { type EdgeDetail, type EdgeFleet, report } from './fleet-types.ts'
 import {
   type EdgeState,

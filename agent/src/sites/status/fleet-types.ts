@@ -5,10 +5,10 @@
 
 import { z } from 'zod'
 import type { Json } from '../../lib/pure/json-type.ts'
+import { TROUBLE_NAMES } from '../../types/alerts.ts'
 import { gatewayReport } from '../../types/gateways/rules-status.ts'
 import { fleetProblem, nodeProblem } from '../../types/problems.ts'
 import { mark, recording } from '../../types/recording.ts'
-import { TROUBLE_NAMES } from './edge-words.ts'
 
 /** The state of an optional part of the agent, such as config sync, or null if that part is off. */
 const partState = z
@@ -190,7 +190,7 @@ export function parseSentReport(json: unknown): Report {
 const count = z.int().min(0)
 const names = z.array(z.string())
 
-/** One thing that is wrong with an edge. edge-words.ts lists the kinds of trouble. */
+/** One thing that is wrong with an edge. types/alerts.ts lists the kinds of trouble. */
 export const finding = z.object({ trouble: z.enum(TROUBLE_NAMES), detail: z.string() })
 
 const troubled = count.describe('The number of edges that respond but have a problem.')

@@ -5,8 +5,9 @@
 
 import { formatTable } from '../../../cli/context.ts'
 import { firstLines, namesText, thousands } from '../../../lib/pure/format.ts'
+import { TROUBLES } from '../../../types/alerts.ts'
 import { labelText } from '../../../types/rules/groups.ts'
-import { edgesSummary, TROUBLES } from '../edge-words.ts'
+import { edgesSummary } from '../edge-words.ts'
 import type { EdgeDetail, EdgeFleet } from '../fleet-types.ts'
 
 const GROUPS_MAX = 30
