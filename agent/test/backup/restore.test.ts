@@ -160,7 +160,7 @@ t.test('a damaged, missing or wrong backup is refused, and the directory stays e
     /not a backup of the engine in this configuration: its tables/,
   )
   await t.rejects(attempt({ machine: 'nosuch' }), /nosuch/)
-  await t.rejects(attempt({ machine: COUNTER }), /not a backup of the state machine/)
+  await t.rejects(attempt({ machine: COUNTER }), /not a backup of the engine/)
   const bytes = readFileSync(file)
   const damaged = join(directory, 'damaged')
   // Names the backup, and not the copy of it in the data directory.
