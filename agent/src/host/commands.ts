@@ -5,17 +5,13 @@ import type { Command } from '../cli/command.ts'
 import { failure } from '../cli/command-error.ts'
 import { type Context, printResult, secondsOption } from '../cli/context.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
-import { type Host, openHost } from './host.ts'
+import { type Host, type HostOptions, openHost } from './host.ts'
 import { removeHost } from './removal.ts'
 import { DEFAULT_WAIT_MS, refreshHost } from './set-up.ts'
 import type { GivenSettings } from './settings.ts'
-import { type Outcome, summaryOf } from './steps.ts'
+import { type Outcome, type StepOptions, summaryOf } from './steps.ts'
 
-interface PlaceOptions {
-  readonly root?: string
-  readonly nginx?: string
-  readonly policyRc?: boolean
-}
+type PlaceOptions = Omit<HostOptions, keyof StepOptions>
 
 export interface SetUpOptions extends PlaceOptions, GivenSettings {
   /** milliseconds */

@@ -11,17 +11,12 @@
  * start at any index. Log files may overlap, because two leaders can have uploaded the same
  * committed entries. A file contains no write that was made after the time in its name.
  */
+
+import type { Json } from '../../lib/pure/json-type.ts'
+import type { fullBackup } from '../schedule/api-types.ts'
 import type { ListedFile, Storage } from '../storage/storage.ts'
 
-export interface FullBackup {
-  /** The path relative to the backup location. */
-  readonly path: string
-  readonly bytes: number
-  /** The time in Unix ms. */
-  readonly timeMs: number
-  /** The index of the last log entry that the file contains. */
-  readonly index: number
-}
+export type FullBackup = Json<typeof fullBackup>
 
 export interface LogFile extends FullBackup {
   /** The index of the first log entry that the file contains. */

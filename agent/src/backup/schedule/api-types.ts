@@ -10,7 +10,7 @@
 
 import { z } from 'zod'
 import { featureProblem } from '../../types/problems.ts'
-import { S3_PATTERNS } from '../storage/storage.ts'
+import { storageLocation as place, S3_PATTERNS } from '../storage/storage.ts'
 
 export const BACKUPS_PATH = '/v1/backups'
 export const SCHEDULE_PATH = `${BACKUPS_PATH}/schedule`
@@ -24,24 +24,6 @@ export const EVERY_MS = { min: 60_000, max: 31 * 24 * HOUR_MS, usual: 6 * HOUR_M
 export const KEEP_MS = { min: 60_000, max: 3650 * 24 * HOUR_MS, usual: 7 * 24 * HOUR_MS } as const
 /** Matches an X25519 recipient (a public key) of the encryption tool `age`. */
 export const RECIPIENT = /^age1[02-9ac-hj-np-z]{58}$/
-
-const place = z
-  .discriminatedUnion('kind', [
-    z.strictObject({
-      kind: z.literal('directory'),
-      path: z
-        .string()
-        .regex(/^\/\P{Cc}{1,1023}$/u, 'must be an absolute path of up to 1,024 characters'),
-    }),
-    z.strictObject({
-      kind: z.literal('s3'),
-      endpoint: z.string().regex(S3_PATTERNS.endpoint).describe('A URL without a path.'),
-      region: z.string().regex(S3_PATTERNS.region),
-      bucket: z.string().regex(S3_PATTERNS.bucket),
-      prefix: z.string().regex(S3_PATTERNS.prefix),
-    }),
-  ])
-  .meta({ id: 'BackupPlace' })
 
 const recipient = z
   .string()

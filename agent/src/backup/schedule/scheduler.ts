@@ -41,7 +41,6 @@ import { ARCHIVE_FORMAT, type FullBackup } from '../archive/names.ts'
 import type { BackupWriter } from '../backup-writer.ts'
 import type { BackupsStatus, StoredSchedule } from './api-types.ts'
 import { BackupJob } from './backup-job.ts'
-import type { MountCheck } from './own-disk.ts'
 import { engineProblem, listBackupProblems } from './problems.ts'
 import {
   decryptStorageAccess,
@@ -52,6 +51,7 @@ import {
   SERIES_LINE,
   type StoredSeries,
 } from './stored.ts'
+import type { MountCheck } from './tasks.ts'
 import { UploaderProcess } from './uploader.ts'
 
 const TICK_MS = 250

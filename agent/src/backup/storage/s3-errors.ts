@@ -8,7 +8,7 @@ import { codeOf } from '../../lib/os/files.ts'
 import { isUnknownCa } from '../../lib/os/trusted-roots.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
-import { StorageError } from './storage.ts'
+import { type Bucket, StorageError } from './storage.ts'
 
 /** A response with a status of 300 or more. */
 interface ErrorResponse {
@@ -28,9 +28,7 @@ interface ErrorResponse {
 }
 
 /** What an error message needs to know about the request that has failed. */
-export interface FailedRequest {
-  readonly endpoint: string
-  readonly bucket: string
+export interface FailedRequest extends Bucket {
   readonly accessKeyId: string
   readonly proxy: URL | null
   /** Whether any request has reached the service. */

@@ -4,18 +4,11 @@
  * `directory.ts` and `s3.ts` implement the two.
  */
 
-/** A backup location, as the schedule of backups stores it in the ledger. */
-export type StorageLocation =
-  | { readonly kind: 'directory'; readonly path: string }
-  | {
-      readonly kind: 's3'
-      /** The service's URL, without a path. */
-      readonly endpoint: string
-      readonly region: string
-      readonly bucket: string
-      /** The key prefix, without a slash at either end. It may be empty. */
-      readonly prefix: string
-    }
+import { z } from 'zod'
+import type { Json } from '../../lib/pure/json-type.ts'
+
+/** A directory, or a bucket whose `prefix` has no slash at either end and may be empty. */
+export type StorageLocation = Json<typeof storageLocation>
 
 export type Bucket = Extract<StorageLocation, { kind: 's3' }>
 
@@ -112,3 +105,22 @@ export const S3_PATTERNS = {
   prefix: /^(?=.{0,512}$)(?:[\w-][\w.-]*(?:\/[\w-][\w.-]*)*)?$/,
   key: /^[!-~]{1,256}$/,
 } as const
+
+/** A backup location, as the schedule of backups stores it in the ledger. */
+export const storageLocation = z
+  .discriminatedUnion('kind', [
+    z.strictObject({
+      kind: z.literal('directory'),
+      path: z
+        .string()
+        .regex(/^\/\P{Cc}{1,1023}$/u, 'must be an absolute path of up to 1,024 characters'),
+    }),
+    z.strictObject({
+      kind: z.literal('s3'),
+      endpoint: z.string().regex(S3_PATTERNS.endpoint).describe('A URL without a path.'),
+      region: z.string().regex(S3_PATTERNS.region),
+      bucket: z.string().regex(S3_PATTERNS.bucket),
+      prefix: z.string().regex(S3_PATTERNS.prefix),
+    }),
+  ])
+  .meta({ id: 'BackupPlace' })

@@ -144,13 +144,7 @@ export interface FreeSpace {
 }
 
 /** What `statfs` returns. Node 20 and 22 leave out `frsize`. */
-interface FileSystemSize {
-  readonly type: number
-  readonly bsize: number
-  readonly frsize?: number
-  readonly blocks: number
-  readonly bavail: number
-}
+type FileSystemSize = Pick<fs.StatsFs, 'type' | 'bsize' | 'blocks' | 'bavail'> & { frsize?: number }
 
 /** What `freeSpace` asks the system for; tests replace it. */
 export interface SpaceCalls {

@@ -19,6 +19,8 @@ import { assert } from '../../lib/pure/assert.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
 import { ENGINE_PATH } from '../../store/api/built-in-names.ts'
 import type { CredentialFiles } from '../../store/peers/credentials.ts'
+import type { AllowedPages } from '../http/foreign-pages.ts'
+import type { HttpLimits } from '../http/limits.ts'
 import { crossFaults } from './cross-checks.ts'
 import { type Fault, faultsOf, invisibleCharacters, pathText, unknownKey } from './faults.ts'
 import {
@@ -113,10 +115,7 @@ export interface Config {
     readonly socketMode: number
   }
   /** web pages that may use this agent, besides those of the cluster's own names */
-  readonly allowedPages: {
-    readonly origins: readonly string[]
-    readonly hosts: readonly string[]
-  }
+  readonly allowedPages: AllowedPages
   /** null: no traffic is counted */
   readonly traffic: { readonly directory: string | null }
   readonly edge: {
@@ -157,11 +156,7 @@ export interface Config {
     readonly dnsHook: string | null
     readonly files: boolean
   }
-  readonly limits: {
-    readonly keyBytesMax: number
-    readonly valueBytesMax: number
-    readonly bodyBytesMax: number
-  }
+  readonly limits: Pick<HttpLimits, 'keyBytesMax' | 'valueBytesMax' | 'bodyBytesMax'>
 }
 
 /** The configuration, or all its errors, one line each. */
