@@ -54,6 +54,9 @@ import {
   zoneSize,
 } from './source-figures.ts'
 
+const compilingRate = (field: string): number =>
+  numberIn('sites/compiler/process', `const COMPILING_RATE\\b[^}]*?\\b${field}: `)
+
 const NODES = [{ id: 'node0', address: 'a:1', raft_bind: 'a:2' }]
 const defaults = settings.parse({ nodes: NODES })
 
@@ -210,7 +213,7 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('sites', 'SERIES_PER_KIND'),
   ),
   'time for which the [compiled files](compiled-rules.md#files) lag under a stream of changes':
-    time(constantIn('sites/compiler/process', 'PAUSE_MS_MAX')),
+    time((1000 * compilingRate('debtMax')) / compilingRate('perSecond')),
   '[old workers](../internals/compiled-rules.md#old-workers) of nginx': count(
     constantIn('sites/compiler/process', 'OLD_WORKERS_MAX'),
   ),
