@@ -79,7 +79,7 @@ class Scene {
   }
 
   unreachable(gateways: readonly FakeGateway[] = this.fleet.gateways): void {
-    for (const gateway of gateways) gateway.serversAccept = false
+    for (const gateway of gateways) gateway.backendsAccept = false
     this.visitors(this.attempts(502), gateways)
   }
 
