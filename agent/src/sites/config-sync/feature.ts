@@ -23,7 +23,7 @@ import { FilesInHistory } from './revisions/way-back.ts'
 import { CONFIG_SYNC_ROUTES, type ConfigSyncService } from './routes.ts'
 import { ConfigSyncTracker } from './status.ts'
 
-export { createTrialControl } from './revisions/gateways.ts'
+export { createTrialControl } from './revisions/trials.ts'
 
 const HTTP_STATUS_BY_CODE = { CONFLICT: 409, NO_REVISION: 404, FORBIDDEN: 403 } as const
 

@@ -7,7 +7,7 @@ import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { directivesIn } from '../../../nginx/config/file-arguments.ts'
 import { parseServer, type Server } from '../../../nginx/config/server.ts'
 import { type Directive, inherited, named, shown, unescaped } from '../../../nginx/config/syntax.ts'
-import { readersOfFile } from '../companion/path-entry.ts'
+import { readersOfFile } from '../companion/readers.ts'
 
 /** A mistake that `nginx -t` accepts. */
 export interface FileFault {

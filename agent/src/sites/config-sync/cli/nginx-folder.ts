@@ -36,7 +36,7 @@ import { STREAM_LINE_FILE, STREAM_LINE_TEXT } from '../../../nginx/stream-line.t
 import { installationPaths, isWithin } from '../../../platform/settings/installation-paths.ts'
 import { COMPANION_DEFAULTS } from '../companion/command.ts'
 import { isInCertbotFolder } from '../companion/host-files.ts'
-import { FOLDER_BY_READERS, readersOfFile } from '../companion/path-entry.ts'
+import { FOLDER_BY_READERS, readersOfFile } from '../companion/readers.ts'
 import {
   EXCLUDED_FOLDER,
   FILE_TOO_LARGE,

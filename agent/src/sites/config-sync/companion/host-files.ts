@@ -47,14 +47,8 @@ import {
   type ReleaseHistory,
   RevisionLog,
 } from './own-versions.ts'
-import {
-  entryAt,
-  type FileAccess,
-  hasAccessOf,
-  MODE_BY_READERS,
-  type PathEntry,
-  readersOfKey,
-} from './path-entry.ts'
+import { entryAt, type FileAccess, hasAccessOf, type PathEntry } from './path-entry.ts'
+import { MODE_BY_READERS, readersOfKey } from './readers.ts'
 import { EXCLUDED_FOLDER, HOST_FOLDERS, hostPathOf, isGenerated } from './release-files.ts'
 import { pathsOfWorkers } from './worker-keys.ts'
 

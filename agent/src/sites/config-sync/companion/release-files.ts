@@ -16,7 +16,7 @@ import { decodeText } from '../../../lib/os/files.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { harmlessLine } from '../../../lib/pure/harmless.ts'
 import { STREAM_LINE_FILE } from '../../../nginx/stream-line.ts'
-import { FOLDER_BY_READERS } from './path-entry.ts'
+import { FOLDER_BY_READERS } from './readers.ts'
 import { upstreamBlock } from './upstream.ts'
 
 export interface ConfigKey {

@@ -9,7 +9,8 @@
  *     parts.ts       stores large files in parts
  *     recording.ts   enters a revision in the cluster's history; way-back.ts undoes such an entry
  *     upkeep.ts      records plain writes in the background
- *     gateways.ts    asks what the nginx of each gateway runs, and lets sites/stages watch a trial push
+ *     trials.ts      lets sites/stages watch a trial push, and promote or withdraw it
+ *     gateways.ts    asks what the nginx of each gateway runs
  *
  * A trial push (`canary`) runs on one gateway first. A trial push does not change the configuration
  * keys. Its edits are stored apart, and only the chosen gateway gets the keys with those edits
