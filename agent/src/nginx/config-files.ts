@@ -1,7 +1,8 @@
 /** Reads nginx's configuration from the disk, where `nginx -T` is too slow or the files are about to change. */
 
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
+import { namesInFolder } from '../lib/os/quiet-reads.ts'
 import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import { filesMatching, hasWildcard } from './config/dump.ts'
 import { type Directive, flatten, named, parseDirectives, unescaped } from './config/syntax.ts'
@@ -16,7 +17,7 @@ export function pathsMatching(pattern: string): string[] {
   if (!hasWildcard(pattern)) return existsSync(pattern) ? [pattern] : []
   const name = basename(pattern)
   return pathsMatching(dirname(pattern)).flatMap(folder => {
-    const names = parsedOrNull(() => readdirSync(folder)) ?? []
+    const names = namesInFolder(folder)
     const found = hasWildcard(name) ? filesMatching(names, name) : [name]
     return found.map(each => join(folder, each)).filter(existsSync)
   })

@@ -2,17 +2,20 @@
 
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
 import { createServer, isIPv6 } from 'node:net'
 import { socketsOf } from '../lib/os/process-sockets.ts'
+import { readOrEmpty } from '../lib/os/quiet-reads.ts'
 import { endpointIn, listeningRows } from '../lib/os/socket-tables.ts'
-import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import { ANY_IPV4, ANY_IPV6, type Listen } from './config/listen.ts'
 
-export interface HostListener {
+export interface BoundAddress {
   readonly address: string
   readonly port: number
   readonly isUdp?: true
+}
+
+/** A socket that listens on this host now. */
+export interface HostListener extends BoundAddress {
   readonly isOfNginx: boolean
 }
 
@@ -47,11 +50,7 @@ export function listenersAt(
  * Whether Linux would give nginx this socket now. Beside another program, that depends on options of its socket which /proc
  * does not show. So this function binds as nginx does, with SO_REUSEADDR and IPV6_V6ONLY, and closes the socket at once.
  */
-export async function couldNginxBind({
-  address,
-  port,
-  isUdp,
-}: Omit<HostListener, 'isOfNginx'>): Promise<boolean> {
+export async function couldNginxBind({ address, port, isUdp }: BoundAddress): Promise<boolean> {
   const ipv6Only = isIPv6(address)
   const type = ipv6Only ? 'udp6' : 'udp4'
   const socket = isUdp
@@ -72,7 +71,7 @@ export function isWildcard(address: string): boolean {
 }
 
 function boundRows(table: string): string[][] {
-  const text = parsedOrNull(() => readFileSync(`/proc/net/${table}`, 'utf8')) ?? ''
-  const rows = text.split('\n').map(line => line.trim().split(/\s+/))
+  const lines = readOrEmpty(`/proc/net/${table}`).split('\n')
+  const rows = lines.map(line => line.trim().split(/\s+/))
   return rows.filter(row => row[3] === UNCONNECTED_STATE)
 }

@@ -51,7 +51,7 @@ export class LinkedDirectories {
     for (const name of readdirSync(dirname(link))) {
       if (name.startsWith(`${basename(link)}.new-`)) rmSync(join(dirname(link), name))
     }
-    for (const name of readdirSync(parent)) if (!names.test(name)) this.#delete(name)
+    for (const name of readdirSync(parent)) if (!names.test(name)) this.remove(name)
     return lstatSync(link, { throwIfNoEntry: false })?.isSymbolicLink() ?? true
   }
 
@@ -92,7 +92,7 @@ export class LinkedDirectories {
       // The directory gets its name only when it is complete.
       renameSync(this.pathOf(staged), this.pathOf(name))
     } catch (error) {
-      this.#delete(staged)
+      this.remove(staged)
       throw error
     }
     syncDirectorySync(parent)
@@ -107,10 +107,6 @@ export class LinkedDirectories {
   }
 
   remove(name: string): void {
-    this.#delete(name)
-  }
-
-  #delete(name: string): void {
     rmSync(this.pathOf(name), { recursive: true, force: true })
   }
 }

@@ -5,10 +5,12 @@
  * its child processes until new workers have replaced the old ones. It reads both from /proc.
  */
 
-import { closeSync, existsSync, openSync, readFileSync, writeFileSync } from 'node:fs'
+import { closeSync, existsSync, openSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type FileLock, lockFile } from '../lib/os/file-lock.ts'
+import { readOrEmpty } from '../lib/os/quiet-reads.ts'
+import { pollUntil } from '../lib/os/wait.ts'
 import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import { named, parseDirectives, unescaped } from './config/syntax.ts'
 import { mainArguments } from './config-files.ts'
@@ -71,9 +73,8 @@ export class NginxControl {
     const known = this.#known
     // In a binary upgrade, the old master renames the file.
     if (known === null || existsSync(`${file}.oldbin`)) return null
-    return isMaster(known.pid) && timesOf(known.pid)?.startedAt === known.startedAt
-      ? known.pid
-      : null
+    const isSame = isMaster(known.pid) && timesOf(known.pid)?.startedAt === known.startedAt
+    return isSame ? known.pid : null
   }
 
   workers(): Worker[] {
@@ -96,7 +97,7 @@ export class NginxControl {
     if (master === null) return { kind: 'stopped' }
     const deadline = performance.now() + this.#reloadMs
     // A reload that is under way may have read older files, and its workers would pass for those of this one.
-    while (isBusy(master) && performance.now() < deadline) await sleep(POLL_MS)
+    await pollUntil(() => !isBusy(master), { timeoutMs: this.#reloadMs, pollMs: POLL_MS })
     if (this.masterPid() !== master) return { kind: 'stopped' }
     const result = await this.#signalAndWatch(master, deadline)
     this.#restorePidFile()
@@ -165,24 +166,20 @@ export class NginxControl {
 
   /** Null if the lock cannot be had, which must not keep a change from nginx. */
   async #lock(): Promise<FileLock | null> {
-    const deadline = performance.now() + LOCK_MS
     try {
       const path = `${this.#pidFile()}.reload`
       // Whoever can read the file can lock it.
       if (!existsSync(path)) closeSync(openSync(path, 'a', 0o600))
-      for (; performance.now() < deadline; await sleep(POLL_MS)) {
-        const lock = lockFile(path)
-        if (lock !== null) return lock
-      }
+      return await pollUntil(() => lockFile(path), { timeoutMs: LOCK_MS, pollMs: POLL_MS })
     } catch {
       // The directory of the pid file may exist only while nginx runs.
+      return null
     }
-    return null
   }
 
   /** The files that the main file names for the master's errors. */
   #errorLogs(): string[] {
-    const main = parsedOrNull(() => parseDirectives(readFileSync(this.#paths.mainFile, 'utf8')))
+    const main = parseDirectives(readOrEmpty(this.#paths.mainFile))
     return named(main, 'error_log')
       .map(({ args: [file = ''] }) => unescaped(file))
       .filter(file => !/^(?:stderr$|syslog:|memory:)/.test(file))
@@ -209,7 +206,7 @@ export class NginxControl {
 }
 
 function masterIn(pidFile: string): number | null {
-  const pid = Number.parseInt(parsedOrNull(() => readFileSync(pidFile, 'utf8')) ?? '', 10)
+  const pid = Number.parseInt(readOrEmpty(pidFile), 10)
   // The pid file of a killed nginx may by now name another process.
   return pid > 1 && isMaster(pid) ? pid : null
 }

@@ -1,6 +1,7 @@
 /** What /proc says about nginx's processes, and the end of an old worker. A process that has ended has no children, files or command line. */
 
-import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
+import { readdirSync, readlinkSync } from 'node:fs'
+import { readOrEmpty } from '../lib/os/quiet-reads.ts'
 
 export interface Worker {
   readonly pid: number
@@ -153,12 +154,4 @@ export function bootTimeMs(): number {
 /** Differs after each boot. */
 export function bootId(): string {
   return readOrEmpty('/proc/sys/kernel/random/boot_id').trim()
-}
-
-function readOrEmpty(path: string): string {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return ''
-  }
 }

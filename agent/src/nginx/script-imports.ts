@@ -1,7 +1,8 @@
 /** Follows the files that scripts, stylesheets and rule sets name. A name that a script computes is not found. */
 
-import { readFileSync, statSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
+import { readOrEmpty } from '../lib/os/quiet-reads.ts'
 import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import type { Language } from './config/file-arguments.ts'
 import { pathsMatching } from './config-files.ts'
@@ -60,7 +61,7 @@ export function withImports(
 ): string[] {
   const found = new Set(files)
   for (const file of found) {
-    const text = parsedOrNull(() => readFileSync(file, 'utf8')) ?? ''
+    const text = readOrEmpty(file)
     for (const imported of importsOf(language, text, file, paths)) found.add(imported)
   }
   return [...found]

@@ -1,4 +1,5 @@
 /** What nginx's workers have open, from /proc. model/gateways/capacity.ts has the overview. */
+
 import { readdir, stat } from 'node:fs/promises'
 import { socketsOf } from '../lib/os/process-sockets.ts'
 import {
@@ -10,6 +11,7 @@ import {
   unixSockets,
 } from '../lib/os/socket-tables.ts'
 import { addressText } from '../lib/os/sockets.ts'
+import { groupBy } from '../lib/pure/group-by.ts'
 import { BACKENDS_REPORTED_MAX, type WorkerUsage } from '../types/gateways/capacity-schema.ts'
 import { workersOf } from './nginx-processes.ts'
 
@@ -40,7 +42,7 @@ export async function usageOf(master: number): Promise<WorkerUsage | null> {
     // The client of a UDP session takes one of the worker's connections, but no socket.
     usage.sockets = Math.max(usage.sockets, inodes.size + sessions.length)
     usage.abandoned += incoming.filter(({ state }) => state === TCP_STATES.closeWait).length
-    for (const [remote, count] of countsOf(outgoing.map(each => each.remote))) {
+    for (const [remote, { length: count }] of groupBy(outgoing, each => each.remote)) {
       const { total = 0, most = 0, address = addressOf(remote) } = backends.get(remote) ?? {}
       backends.set(remote, { address, total: total + count, most: Math.max(most, count) })
     }
@@ -65,11 +67,14 @@ async function mayHaveIpConnections(
 /** The kernel shows a unix socket's path only at the backend's end. So this counts connections from all processes, not only nginx's. */
 function unixBackends(unix: readonly UnixSocket[], workers: number): Backend[] {
   const paths = unix.flatMap(({ serverPath }) => serverPath ?? [])
-  return Array.from(countsOf(paths), ([path, total]) => ({
-    address: `unix:${path}`,
-    total,
-    most: Math.ceil(total / Math.max(1, workers)),
-  }))
+  return Array.from(
+    groupBy(paths, path => path),
+    ([path, { length: total }]) => ({
+      address: `unix:${path}`,
+      total,
+      most: Math.ceil(total / Math.max(1, workers)),
+    }),
+  )
 }
 
 /** nginx unlinks a temporary file as soon as it has opened it. */
@@ -97,10 +102,4 @@ function portOf(endpoint: string): string {
 function addressOf(endpoint: string): string {
   const { address, port } = endpointIn(endpoint)
   return addressText({ host: address, port })
-}
-
-function countsOf(texts: readonly string[]): Map<string, number> {
-  const counts = new Map<string, number>()
-  for (const text of texts) counts.set(text, (counts.get(text) ?? 0) + 1)
-  return counts
 }

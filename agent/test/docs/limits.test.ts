@@ -6,7 +6,6 @@ import { DEFAULT_BOUNDS } from '../../src/keys/versions/api-types.ts'
 import { DATA_NESTING_MAX, NESTING_MAX } from '../../src/lib/pure/nesting.ts'
 import { HEAP_SHARE } from '../../src/machines/shared/protocol.ts'
 import { VISITOR_LIMITS } from '../../src/machines/shared/visitor-limits.ts'
-import { DEFAULTS } from '../../src/nginx/render/render.ts'
 import { WRITES_AT_GATEWAY, writesOfWorker } from '../../src/nginx/render/write-limits.ts'
 import { HTTP_LIMITS } from '../../src/platform/http/limits.ts'
 import { settings } from '../../src/platform/settings/settings.ts'
@@ -40,6 +39,7 @@ import {
   STATE_MIB,
 } from '../../src/types/machines.ts'
 import { MACHINE_BODY_BYTES } from '../../src/types/visitors.ts'
+import { DEFAULTS } from '../nginx/render/defaults.ts'
 import { EDGES } from './limits-of-edges.ts'
 import { HANDLERS } from './limits-of-handlers.ts'
 import {

@@ -8,3 +8,13 @@ export function messageWithCauses(error: unknown): string {
   if (!(error instanceof Error) || error.cause === undefined) return messageOf(error)
   return `${error.message}: ${messageWithCauses(error.cause)}`
 }
+
+/** The message of the error that `work` throws; null if it throws none. */
+export function messageThrownBy(work: () => unknown): string | null {
+  try {
+    work()
+    return null
+  } catch (error) {
+    return messageOf(error)
+  }
+}

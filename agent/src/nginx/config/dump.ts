@@ -1,4 +1,5 @@
 /** Reads the output of `nginx -T`: all files of a configuration, the main one first. */
+import { posix } from 'node:path'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { type Directive, flatten, isComplete, named, parseDirectives, unescaped } from './syntax.ts'
 
@@ -98,12 +99,7 @@ function absolutePattern(argument: string, folder: string): string {
 }
 
 function normalized(path: string): string {
-  const names: string[] = []
-  for (const name of path.split('/')) {
-    if (name === '..') names.pop()
-    else if (name !== '' && name !== '.') names.push(name)
-  }
-  return `/${names.join('/')}`
+  return posix.resolve('/', path)
 }
 
 /** Whether nginx takes this argument of `include` as a pattern. */

@@ -9,6 +9,7 @@
  * Servers, listens and locations are directives with further fields, so each has its file and line. No code outside this folder
  * reads the arguments of `listen`, `server_name` or `location`. test/nginx/config compares the model with a real nginx.
  */
+import { lowerBound } from '../../lib/pure/lower-bound.ts'
 import { expandIncludes, filesOfDump } from './dump.ts'
 import { isCompiledPattern, isSnippetPattern, usesRules } from './includes.ts'
 import { type Listen, parseListen } from './listen.ts'
@@ -67,10 +68,8 @@ export class HostNginx implements ConfigTree {
 
   /** The arguments of the `include` directives that the main file has directly in `http {}`. */
   get httpIncludes(): string[] {
-    const [http] = named(
-      expandIncludes(this.files, () => true),
-      'http',
-    )
+    const unexpanded = expandIncludes(this.files, () => true)
+    const [http] = named(unexpanded, 'http')
     return named(http?.block ?? null, 'include').map(({ args }) => args[0] ?? '')
   }
 
@@ -85,14 +84,7 @@ export class HostNginx implements ConfigTree {
       this.#lineBreaks.get(file) ??
       Array.from((this.files.get(file) ?? '').matchAll(/\n/g), ({ index }) => index)
     this.#lineBreaks.set(file, breaks)
-    let low = 0
-    let high = breaks.length
-    while (low < high) {
-      const middle = (low + high) >> 1
-      if ((breaks[middle] as number) < end) low = middle + 1
-      else high = middle
-    }
-    return low + 1
+    return lowerBound(breaks, end) + 1
   }
 
   /** Whether its line ends with the comment `# raft-nginx: intended`. */

@@ -159,3 +159,8 @@ export function shown({ name, args }: Directive): string {
   const text = [name, ...args].join(' ')
   return `"${text.length > 80 ? `${text.slice(0, 80)}…` : text}"`
 }
+
+/** The first argument of the first directive of this name. */
+export function argumentOf(directives: readonly Directive[], name: string): string | undefined {
+  return named(directives, name)[0]?.args.map(unescaped)[0]
+}

@@ -1,4 +1,5 @@
 /** Which values an argument with variables can have, as far as the configuration says. No I/O. */
+import { groupBy } from '../../lib/pure/group-by.ts'
 import { directivesIn } from './file-arguments.ts'
 import { childrenOf, type Directive, unescaped } from './syntax.ts'
 
@@ -10,17 +11,12 @@ const GEO_SETTINGS = ['proxy', 'delete']
 
 export class VariableValues {
   /** By the variable's name in lower case, without its `$`. */
-  readonly #definitions = new Map<string, Directive[]>()
+  readonly #definitions: ReadonlyMap<string | undefined, Directive[]>
 
   /** @param main with the included files in place */
   constructor(main: readonly Directive[]) {
-    for (const directive of directivesIn(main)) {
-      const name = variableDefinedBy(directive)?.slice(1).toLowerCase()
-      if (name === undefined) continue
-      const known = this.#definitions.get(name) ?? []
-      known.push(directive)
-      this.#definitions.set(name, known)
-    }
+    const nameOf = (line: Directive) => variableDefinedBy(line)?.slice(1).toLowerCase()
+    this.#definitions = groupBy(directivesIn(main).filter(nameOf), nameOf)
   }
 
   /**

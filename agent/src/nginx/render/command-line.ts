@@ -132,8 +132,8 @@ export function readMemberFile(file: string): MemberFile {
   const nodes = Array.isArray(value) ? value : field(value, 'nodes')
   if (!Array.isArray(nodes)) throw new Error(`${file}: "nodes" must be a list of members`)
   const members = nodes.map((node: unknown, at) => {
-    const id = stringOf(field(node, 'id'))
-    const address = stringOf(field(node, 'address'))
+    const id = textAt(node, 'id')
+    const address = textAt(node, 'address')
     if (id === null) throw new Error(`${file}: nodes[${at}].id must be a string`)
     if (address === null) throw new Error(`${file}: nodes[${at}].address must be a string`)
     return { id, address } as GatewayMember
@@ -141,18 +141,17 @@ export function readMemberFile(file: string): MemberFile {
   // Paths are relative to the file, as for the agent.
   const resolvePath = (given: string | null) =>
     given === null ? null : path.resolve(path.dirname(file), given)
-  const trafficDirectory = resolvePath(stringOf(field(field(value, 'traffic'), 'directory')))
+  const trafficDirectory = resolvePath(textAt(value, 'traffic.directory'))
   return {
     // The agent uses the only member as well if node_id is missing.
-    nodeId:
-      stringOf(field(value, 'node_id')) ?? (members.length === 1 ? (members[0]?.id ?? null) : null),
+    nodeId: textAt(value, 'node_id') ?? (members.length === 1 ? (members[0]?.id ?? null) : null),
     members,
-    socket: resolvePath(stringOf(field(field(value, 'server'), 'socket'))),
-    edgeSocket: resolvePath(stringOf(field(field(value, 'edge'), 'socket'))),
-    ...(stringOf(field(field(value, 'tracing'), 'endpoint')) !== null && { tracing: true }),
+    socket: resolvePath(textAt(value, 'server.socket')),
+    edgeSocket: resolvePath(textAt(value, 'edge.socket')),
+    ...(textAt(value, 'tracing.endpoint') !== null && { tracing: true }),
     ...(trafficDirectory !== null && { trafficDirectory }),
     pageOrigins: [
-      ...stringsOf(field(field(value, 'server'), 'allowed_origins')),
+      ...stringsOf(field(value, 'server.allowed_origins')),
       ...stringsOf(nodes.map((node: unknown) => field(node, 'gateway'))).flatMap(originOf),
     ],
   }
@@ -179,11 +178,14 @@ function readJson(file: string): unknown {
   throw new Error(`${file}:${fault.line}:${fault.column}: ${fault.problem}`)
 }
 
-function field(value: unknown, name: string): unknown {
-  if (typeof value !== 'object' || value === null) return undefined
-  return (value as Record<string, unknown>)[name]
+/** The value at a path such as `server.socket`. */
+function field(value: unknown, path: string): unknown {
+  return path
+    .split('.')
+    .reduce((inner, name) => (inner as Record<string, unknown> | null)?.[name], value)
 }
 
-function stringOf(value: unknown): string | null {
-  return typeof value === 'string' ? value : null
+function textAt(value: unknown, path: string): string | null {
+  const found = field(value, path)
+  return typeof found === 'string' ? found : null
 }

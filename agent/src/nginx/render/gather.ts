@@ -4,9 +4,10 @@ import { lookup, Resolver } from 'node:dns/promises'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { networkInterfaces, userInfo } from 'node:os'
 import path from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { PACKAGE_ROOT } from '../../lib/os/package-files.ts'
+import { readOrEmpty } from '../../lib/os/quiet-reads.ts'
 import { bracketed } from '../../lib/os/sockets.ts'
+import { pollUntil } from '../../lib/os/wait.ts'
 import {
   buildOption,
   findJsModule,
@@ -26,6 +27,7 @@ import { configuredLimits, ownLimits } from './worker-limits.ts'
 const { RAFT_NGINX_TRACING__ENDPOINT: TRACING_ENDPOINT } = process.env
 
 export const MAIN_FILE = 'nginx.conf'
+export const KEEPALIVE = 256
 const DEFAULT_EDGE_SIZE = '64m'
 const DNS_TIMEOUT_MS = 1_000
 
@@ -38,6 +40,8 @@ export async function inputFrom(line: CommandLine, binary: string): Promise<Rend
   const bundle = path.resolve(line.bundle ?? path.join(PACKAGE_ROOT, `build/${engine}/gateway.js`))
   const jsModule = findJsModule(binary)
   const resolvers = hostNames.length === 0 ? [] : resolversOf(line.resolver)
+  const { 'write-rate': writeRate = isDropIn ? '1000' : '0', 'writes-in-flight': writesInFlight } =
+    line
   const options: RenderOptions = {
     // Unused with --drop-in, which renders no server, but it has to be valid.
     listen: isDropIn ? '8100' : required(line.listen, '--listen'),
@@ -56,9 +60,9 @@ export async function inputFrom(line: CommandLine, binary: string): Promise<Rend
     pageKb: pageKbOf(binary),
     user: workerUser(line),
     workers: line.workers === 'auto' ? 'auto' : Number(line.workers),
-    writeRate: writeRateOf(line['write-rate'] ?? (isDropIn ? '1000' : '0')),
-    writesInFlight: numberOrNull(line['writes-in-flight']),
-    keepalive: 256,
+    writeRate: writeRate === '0' ? null : Number(writeRate),
+    writesInFlight: writesInFlight === undefined ? null : Number(writesInFlight),
+    keepalive: KEEPALIVE,
     forwardTimeoutMs: Number(line['forward-timeout']),
     agentWaitMs: Number(line['agent-wait']),
     accessLog: line['access-log'],
@@ -72,13 +76,8 @@ export async function inputFrom(line: CommandLine, binary: string): Promise<Rend
     ...trafficFrom(line, file),
   }
   const self = required(line.node ?? file.nodeId, 'node_id in the file, or --node,')
-  return {
-    templates: readTemplates(),
-    ruleSteps: readRuleSteps(),
-    self,
-    members: file.members,
-    options,
-  }
+  const { members } = file
+  return { templates: readTemplates(), ruleSteps: readRuleSteps(), self, members, options }
 }
 
 /** What nginx.conf says. With `--drop-in` it is the operator's. */
@@ -91,10 +90,6 @@ function mainSettingsFrom(
     return { errorLog: path.join(prefix, 'logs/error.log'), workerLimits: ownLimits() }
   const file = path.resolve(line['drop-in'], MAIN_FILE)
   return { errorLog: mainErrorLog(file, binary), workerLimits: configuredLimits(file) }
-}
-
-function numberOrNull(option: string | undefined): number | null {
-  return option === undefined ? null : Number(option)
 }
 
 function trafficFrom(line: CommandLine, file: MemberFile): Pick<RenderOptions, 'traffic'> {
@@ -148,7 +143,7 @@ export function required(value: string | null | undefined, option: string): stri
 
 /** Where the operator's nginx writes errors: as its main file says, or as it was built. */
 function mainErrorLog(file: string, binary: string): string {
-  const text = existsSync(file) ? readFileSync(file, 'utf8').replace(/#.*/g, '') : ''
+  const text = readOrEmpty(file).replace(/#.*/g, '')
   const [topLevel = ''] = text.split('{', 1)
   const given = /(?:^|[;\s])error_log\s+("[^"]*"|'[^']*'|[^\s;]+)/.exec(topLevel)?.[1]
   const built = buildOption(runNginx(binary, ['-V']).text, 'error-log-path')
@@ -180,10 +175,6 @@ function workerUser(line: CommandLine): string | null {
   return line.user ?? userInfo().username
 }
 
-function writeRateOf(option: string): number | null {
-  return option === '0' ? null : Number(option)
-}
-
 function hostNamesOf(members: readonly GatewayMember[]): string[] {
   const addresses = members.map(member => parseAddress(member.address))
   return addresses.flatMap(address => (address === null || address.isIp ? [] : [address.host]))
@@ -191,11 +182,7 @@ function hostNamesOf(members: readonly GatewayMember[]): string[] {
 
 function resolversOf(option: string | undefined): string[] {
   if (option !== undefined) return option.split(',')
-  const file = '/etc/resolv.conf'
-  if (!existsSync(file)) return []
-  return [...readFileSync(file, 'utf8').matchAll(/^nameserver\s+([^\s%]+)\s*$/gm)].map(
-    match => match[1] ?? '',
-  )
+  return readOrEmpty('/etc/resolv.conf').match(/(?<=^nameserver\s+)[^\s%]+(?=\s*$)/gm) ?? []
 }
 
 /**
@@ -214,11 +201,8 @@ async function someHaveOnlyIpv6(
     // `render` reports the invalid address.
     return false
   }
-  const isFound = (addresses: Promise<readonly string[]>) =>
-    addresses.then(
-      ({ length }) => length > 0,
-      () => false,
-    )
+  const isFound = async (addresses: Promise<string[]>) =>
+    (await addresses.catch(() => [])).length > 0
   const onlyIpv6 = names.map(async name => {
     const answers = [isFound(resolver.resolve4(name)), isFound(resolver.resolve6(name))]
     const [ipv4, ipv6] = await Promise.all(answers)
@@ -236,17 +220,15 @@ function hasOnlyIpv6(): boolean {
 /** Retries until every name is resolved or the time is over. nginx looks up the remaining names for each request. */
 async function lookUp(names: readonly string[], waitMs: number): Promise<Map<string, string>> {
   const found = new Map<string, string>()
-  if (!(waitMs > 0)) return found
-  const end = Date.now() + waitMs
-  for (;;) {
-    for (const name of names) {
-      if (found.has(name)) continue
+  const findAll = async (): Promise<boolean> => {
+    for (const name of names.filter(each => !found.has(each))) {
       const answers = await lookup(name, { all: true }).catch(() => [])
       // As the agents choose it, see `main.ts`.
       const answer = answers.find(({ family }) => family === 4) ?? answers[0]
       if (answer !== undefined) found.set(name, answer.address)
     }
-    if (names.every(name => found.has(name)) || Date.now() >= end) return found
-    await sleep(250)
+    return names.every(name => found.has(name))
   }
+  if (waitMs > 0) await pollUntil(findAll, { timeoutMs: waitMs, pollMs: 250 })
+  return found
 }

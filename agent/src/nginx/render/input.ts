@@ -180,10 +180,7 @@ function validateOptions(options: RenderOptions): string[] {
   if (options.ownScripts !== undefined) checkPath('scripts', options.ownScripts)
   if (options.traffic) checkPath('traffic', options.traffic.directory)
   if (options.jsModule !== null) checkPath('js module', options.jsModule)
-  check(
-    Buffer.byteLength(socket) <= AGENT_SOCKET_BYTES_MAX,
-    `socket ${quoted(socket)}: longer than ${AGENT_SOCKET_BYTES_MAX} bytes, the limit for unix sockets`,
-  )
+  checkSocket('socket', socket, AGENT_SOCKET_BYTES_MAX)
   if (user !== null) check(USER.test(user), `user ${quoted(user)}: not a valid user name`)
   if (workers !== 'auto') {
     check(isInteger(workers, 1, 1024), `workers ${workers}: must be auto or 1 to 1024`)
@@ -214,10 +211,7 @@ function validateOptions(options: RenderOptions): string[] {
   function checkEdge(edge: EdgeOptions): void {
     checkPath('fill socket', edge.socket)
     checkPath('edge bundle', edge.bundle)
-    check(
-      Buffer.byteLength(edge.socket) <= SOCKET_PATH_BYTES_MAX,
-      `fill socket ${quoted(edge.socket)}: longer than ${SOCKET_PATH_BYTES_MAX} bytes, the limit for unix sockets`,
-    )
+    checkSocket('fill socket', edge.socket, SOCKET_PATH_BYTES_MAX)
     check(
       /^[1-9][0-9]{0,6}m$/.test(edge.size),
       `edge reads ${quoted(edge.size)}: must be a size in megabytes, such as 64m`,
@@ -231,6 +225,11 @@ function validateOptions(options: RenderOptions): string[] {
   function checkPath(name: string, path: string): void {
     const fault = `${name} ${quoted(path)}: must be an absolute path of A-Z a-z 0-9 . _ / @ + , = -`
     check(PATH.test(path), fault)
+  }
+
+  function checkSocket(name: string, path: string, bytesMax: number): void {
+    const fault = `${name} ${quoted(path)}: longer than ${bytesMax} bytes, the limit for unix sockets`
+    check(Buffer.byteLength(path) <= bytesMax, fault)
   }
 
   function checkRange(name: string, value: number, max: number): void {

@@ -1,5 +1,6 @@
 /** Installs rendered files so that an error never costs the files that worked before. */
 
+import { once } from 'node:events'
 import { chmodSync, existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import path from 'node:path'
@@ -81,16 +82,10 @@ export function installDropIn(
  */
 export async function removeStaleSocket(socket: string): Promise<void> {
   if (!existsSync(socket)) return
-  const isRefused = await new Promise<boolean>(resolve => {
-    const probe = connect(socket)
-    const settle = (value: boolean) => {
-      probe.destroy()
-      resolve(value)
-    }
-    probe.on('connect', () => settle(false))
-    probe.on('error', error => settle(codeOf(error) === 'ECONNREFUSED'))
-  })
-  if (isRefused) rmSync(socket)
+  const probe = connect(socket)
+  const code = await once(probe, 'connect').catch(codeOf)
+  probe.destroy()
+  if (code === 'ECONNREFUSED') rmSync(socket)
 }
 
 function writeFiles(folder: string, files: ConfigFiles): void {

@@ -21,7 +21,6 @@ import {
   relaySocketPath,
   visitorSocketPath,
 } from '../../lib/os/sockets.ts'
-import { RAISED_LIMITS } from '../config/raised-limits.ts'
 import {
   type GatewayMember,
   parseAddress,
@@ -37,27 +36,6 @@ export type Rendering =
   | { readonly kind: 'rendered'; readonly files: ReadonlyMap<string, string> }
   /** all errors of the input, one message each */
   | { readonly kind: 'rejected'; readonly faults: readonly string[] }
-
-export const DEFAULTS = {
-  writeMode: 'proxy',
-  workers: 1,
-  writeRate: null,
-  writesInFlight: null,
-  workerLimits: RAISED_LIMITS,
-  keepalive: 256,
-  forwardTimeoutMs: 20_000,
-  agentWaitMs: 7_000,
-  accessLog: false,
-  pageOrigins: [],
-  tracing: false,
-  modules: [],
-  pageKb: 4,
-  resolvers: [],
-  resolveIpv6: false,
-  addresses: new Map<string, string>(),
-  edge: null,
-  engine: 'njs',
-} as const satisfies Partial<RenderOptions>
 
 /** Bundles in the directory of edge.js: one receives the agent's batches, the other records acknowledged writes. */
 const FILL_BUNDLE = 'edge-fill.js'
@@ -104,6 +82,7 @@ function fillTemplate(name: string, template: string, values: ReadonlyMap<string
 function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
   const { options } = input
   const peers = upstreamsOf(input)
+  const members = input.members.filter(member => peers.has(member.id))
   return new Map([
     ['load_module', options.jsModule === null ? '' : `load_module ${options.jsModule};`],
     ['user', options.user === null ? '' : `user ${options.user};`],
@@ -127,13 +106,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['noted_file', notedFilePath(options.socket)],
     ['signs', heartbeatFilesPath(options.socket)],
     ['leaders', [...peers.keys()].slice(0, SIGNED_PEERS_MAX).map(signRule).join('\n    ')],
-    [
-      'members',
-      input.members
-        .filter(member => peers.has(member.id))
-        .map(idAndAddress)
-        .join(','),
-    ],
+    ['members', members.map(idAndAddress).join(',')],
     ['pages', [...new Set(options.pageOrigins)].map(pageRule).join('\n    ')],
     ['tracing', options.tracing ? tracingHeader(input.self) : ''],
     ['quiet', `error_log ${options.errorLog} alert;`],

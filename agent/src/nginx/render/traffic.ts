@@ -45,16 +45,14 @@ const FIELDS = [
 ]
 
 export function trafficValues(traffic: TrafficOptions | undefined): [string, string][] {
+  const logs = traffic
+    ? `include ${join(traffic.directory, TRAFFIC_LINES)}*;`
+    : '# Nothing is counted: rendered without traffic.directory.'
   return [
     ['traffic', traffic?.directory ?? ''],
     ['traffic_format', `'${FIELDS.join('\\t')}'`],
     ['traffic_bytes', String(traffic?.logBytesMax ?? 0)],
-    [
-      'traffic_logs',
-      traffic
-        ? `include ${join(traffic.directory, TRAFFIC_LINES)}*;`
-        : '# Nothing is counted: rendered without traffic.directory.',
-    ],
+    ['traffic_logs', logs],
   ]
 }
 

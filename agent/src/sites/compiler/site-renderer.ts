@@ -1,5 +1,6 @@
 /** How the compiler gets the configuration of sites. sites/site/render has the renderer, and main/ hands it over. */
 
+import type { BoundAddress, HostListener } from '../../nginx/host-listeners.ts'
 import type { Http2Way } from '../../nginx/http2-file.ts'
 import type { StreamModule } from '../../nginx/nginx-binary.ts'
 import type { SiteLog } from '../../nginx/site-logs.ts'
@@ -33,21 +34,10 @@ export interface HostQuestions {
   readonly hasStreams?: boolean
 }
 
-export interface BoundAddress {
-  readonly address: string
-  readonly port: number
-  readonly isUdp?: true
-}
-
-/** A socket that listens on this host now. */
-export interface Listener extends BoundAddress {
-  readonly isOfNginx: boolean
-}
-
 /** Equal if their JSON is. */
 export interface HostFacts {
   /** on the ports of sites */
-  readonly listeners: readonly Listener[]
+  readonly listeners: readonly HostListener[]
   /** The agent's, also while it is stopped. */
   readonly agentPorts: readonly number[]
   readonly capacity: HostCapacity

@@ -53,7 +53,7 @@ export function checkAccess(
       ? `401 leads to ${maskUrl(service.signIn)}`
       : '401 and 403 refuse it'
     const text = `${maskUrl(service.url)} is asked: 2xx lets the request in, ${onRefusal}`
-    trail.note('access', text, { effect: 'may-answer' })
+    trail.mayAnswer('access', text)
   }
   return null
 }
@@ -72,14 +72,11 @@ export function checkAddress(
   const denied = deny.find(covers)
   const allowed = allow?.find(covers)
 
-  if (denied !== undefined) return refused('access-list', 403, `the site denies ${denied}`)
+  const refuse = (text: string) => refused('access-list', 403, text)
+  if (denied !== undefined) return refuse(`the site denies ${denied}`)
   if (allowed !== undefined) trail.note('access', `the site allows ${allowed}`)
   else if (allow !== undefined)
-    return refused(
-      'access-list',
-      403,
-      `the site allows only ${networksText(allow)}, and not ${addressText}`,
-    )
+    return refuse(`the site allows only ${networksText(allow)}, and not ${addressText}`)
   else if (deny.length > 0) trail.note('access', `the site does not deny ${addressText}`)
   return null
 }
@@ -103,7 +100,7 @@ function checkUser({ users }: Access, visit: Visit, trail: Trail): Outcome | nul
   const isRight = matchesHash(password, users[user] ?? '')
   if (isRight === false) return refuse(`the password of ${user} is wrong`)
   if (isRight) trail.note('access', `the password of ${user} is right`)
-  else trail.note('access', `nginx checks the password of ${user}`, { effect: 'may-answer' })
+  else trail.mayAnswer('access', `nginx checks the password of ${user}`)
   return null
 }
 

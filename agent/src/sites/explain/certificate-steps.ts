@@ -48,7 +48,6 @@ export function checkClientCertificate(site: Site, visit: Visit, trail: Trail): 
   const text = optional
     ? "nginx answers 400 to a client certificate that is not from the site's roots; visitors without a certificate are let in"
     : 'nginx answers 400 unless the visitor has a client certificate from a CA that the site trusts'
-  // `may-answer` marks a step that might end the real request.
-  trail.note('access', text, { effect: 'may-answer' })
+  trail.mayAnswer('access', text)
   return null
 }

@@ -25,10 +25,12 @@
  * ends the request, and the effect `may-answer` marks a step that might end it.
  */
 
+import { timeText } from '../../lib/os/clock.ts'
 import { primaryName } from '../../nginx/config/server-name.ts'
 import type { OwnServer } from '../compiler/operator/own-servers.ts'
 import type { Explanation, Outcome } from '../model/explain.ts'
 import { namesOf } from '../model/sites/parts.ts'
+import type { Site } from '../model/sites/site.ts'
 import { streamPortsOf } from '../model/sites/streams.ts'
 import { checkClientCertificate } from './certificate-steps.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
@@ -62,7 +64,7 @@ const FALLBACK_NAMES = { own: 'the default server', site: 'the catch-all site' }
 export function explain(world: World, visit: Visit): Explanation {
   const trail = new Trail()
   // `lag` is a warning that nginx has not applied all stored rules yet.
-  if (world.lag !== null) trail.note('gateway', world.lag, { effect: 'may-answer' })
+  if (world.lag !== null) trail.mayAnswer('gateway', world.lag)
   noteGateway(world, trail)
 
   const port = portFor(world, visit)
@@ -95,25 +97,19 @@ function afterFailedHandshake(failure: Outcome, outcome: Outcome): Outcome {
 /** Notes why other gateways may respond differently. */
 function noteGateway({ groups = [], rollout }: World, trail: Trail): void {
   if (groups.length > 0) trail.note('gateway', `with the rules of its groups: ${groups.join(', ')}`)
-  if (rollout)
-    trail.note(
-      'gateway',
-      `${rollout.isHere ? 'with' : 'without'} the staged change of rollout ${rollout.id}`,
-    )
+  if (!rollout) return
+  const word = rollout.isHere ? 'with' : 'without'
+  trail.note('gateway', `${word} the staged change of rollout ${rollout.id}`)
 }
 
 /** Returns the refusal for a request that nginx rejects before it chooses a server, or null. */
 function checkMalformed({ scheme, path, method }: Visit, { isTls, number }: Port): Outcome | null {
-  if (scheme === 'https' && !isTls) return refused('bad-request', null, `port ${number} has no TLS`)
+  const refuse = (status: number | null, text: string) => refused('bad-request', status, text)
+  if (scheme === 'https' && !isTls) return refuse(null, `port ${number} has no TLS`)
   if (path === null)
-    return refused(
-      'bad-request',
-      400,
-      'the path has an invalid percent escape, or uses .. to go above /',
-    )
-  if (method === 'TRACE' || method === 'CONNECT')
-    return refused('bad-request', 405, `nginx refuses ${method}`)
-  return scheme === 'http' && isTls ? refused('bad-request', 400, `port ${number} needs TLS`) : null
+    return refuse(400, 'the path has an invalid percent escape, or uses .. to go above /')
+  if (method === 'TRACE' || method === 'CONNECT') return refuse(405, `nginx refuses ${method}`)
+  return scheme === 'http' && isTls ? refuse(400, `port ${number} needs TLS`) : null
 }
 
 /**
@@ -130,14 +126,21 @@ function chooseServer(
   // The host name may belong to a site that is not served on this port. In that case, neither a
   // wildcard site nor a catch-all site gets the request.
   if (server?.kind === 'site' && named?.name !== host) {
-    const stored = [...world.sites].filter(([, { off }]) => !off)
-    const owner = serverFor(
-      stored.map(([id, site]) => ({ id, names: namesOf(id, site) })),
+    const owner = siteFor(
+      [...world.sites].filter(([, { off }]) => !off),
       host,
     )
-    if (owner !== undefined && owner.server.id !== server.id) return undefined
+    if (owner !== undefined && owner.id !== server.id) return undefined
   }
   return server && { server, name: named?.name ?? null }
+}
+
+function siteFor(
+  sites: readonly [string, Site][],
+  host: string,
+): { id: string; site: Site } | undefined {
+  const named = sites.map(([id, site]) => ({ id, site, names: namesOf(id, site) }))
+  return serverFor(named, host)?.server
 }
 
 /**
@@ -169,12 +172,10 @@ function checkHandshake(world: World, visit: Visit, port: Port, trail: Trail): O
     return trail.end('certificate', refuse(`no valid certificate covers ${name}${cause}`))
   }
 
-  const until = new Date(certificate.notAfter).toISOString().slice(0, 10)
+  const { issuer, notAfter } = certificate
+  const until = timeText(notAfter).slice(0, 10)
   trail.facts.certificate = certificate.name
-  trail.note(
-    'certificate',
-    `${certificate.name}, issued by ${certificate.issuer}, valid until ${until}`,
-  )
+  trail.note('certificate', `${certificate.name}, issued by ${issuer}, valid until ${until}`)
   return null
 }
 
@@ -192,9 +193,7 @@ function routeRequest(request: Request, trail: Trail): Outcome {
   const whySiteIsSkipped =
     server?.kind === 'site' && name === visit.host ? null : whyNoSite(request, server)
   if (typeof world.ownServers === 'string')
-    trail.note('server', `your own servers are not known: ${world.ownServers}`, {
-      effect: 'may-answer',
-    })
+    trail.mayAnswer('server', `your own servers are not known: ${world.ownServers}`)
   if (server === undefined) {
     const text =
       whySiteIsSkipped ?? `no site and no server on port ${port.number} has the name ${visit.host}`
@@ -233,14 +232,8 @@ function whyNoSite(
   server: Server | undefined,
 ): string | null {
   // `otherSites` are limited to other groups of gateways, and `streams` are TCP and UDP sites.
-  const allSites = [...(world.otherSites ?? []), ...world.sites, ...(world.streams ?? [])].map(
-    ([id, site]) => ({
-      id,
-      site,
-      names: namesOf(id, site),
-    }),
-  )
-  const { id, site } = serverFor(allSites, host)?.server ?? {}
+  const allSites = [...(world.otherSites ?? []), ...world.sites, ...(world.streams ?? [])]
+  const { id, site } = siteFor(allSites, host) ?? {}
   if (id === undefined || site === undefined || (server?.kind === 'site' && server.id === id))
     return null
 
@@ -291,10 +284,8 @@ function buildScriptInput({ world, visit, port, visitor }: Request, server: Serv
   // Behind a trusted proxy (`$rn_via`), the script computes the origin from the proxy's headers.
   if (!('rn_via' in visitor.variables)) return scene
   const authority = runScript(scene, ({ variables }) => variables.hostAndPort).result
-  return {
-    ...scene,
-    variables: { ...scene.variables, raft_origin: `${visitor.scheme}://${authority}` },
-  }
+  const raft_origin = `${visitor.scheme}://${authority}`
+  return { ...scene, variables: { ...scene.variables, raft_origin } }
 }
 
 /**
@@ -304,9 +295,7 @@ function buildScriptInput({ world, visit, port, visitor }: Request, server: Serv
  */
 function explainOwnServer({ world, scene, trail }: ArrivedRequest, server: OwnServer): Outcome {
   const noteUncertainty = (where: string) =>
-    trail.note('server', `your own lines in ${where} may answer, or send it elsewhere`, {
-      effect: 'may-answer',
-    })
+    trail.mayAnswer('server', `your own lines in ${where} may answer, or send it elsewhere`)
   // `server.steps` lists the kinds of rule that the block includes. The entry `all` is replaced by `world.steps`, the
   // list of all kinds.
   const kinds = server.steps.flatMap(step => (step === 'all' ? world.steps : step))
@@ -332,10 +321,8 @@ function explainOwnServer({ world, scene, trail }: ArrivedRequest, server: OwnSe
   if (location.isIntricate) noteUncertainty('this location')
   const choice = choosePool(scene, pool)
   if (choice.pools.length > 0 || !server.hasFallback) return explainPool(world, choice, trail)
-  return served(
-    'own-server',
-    `no backend of the pool ${pool} takes requests, so $raft_pool_fallback applies`,
-  )
+  const text = `no backend of the pool ${pool} takes requests, so $raft_pool_fallback applies`
+  return served('own-server', text)
 }
 
 /** Notes whether the site is compiled to plain nginx directives, or uses the snippets with njs. */

@@ -165,13 +165,8 @@ async function askEdge(gather: Gather, name: string, body: object): Promise<Expl
 }
 
 /** Collects the current rules and state of this node's gateway. */
-async function collectWorld({
-  agent,
-  rules,
-  gateway,
-  certificates,
-  buckets,
-}: Service): Promise<World> {
+async function collectWorld(service: Service): Promise<World> {
+  const { agent, rules, gateway, certificates, buckets } = service
   const ownServers = await gateway.ownServers(AbortSignal.timeout(COMPILER_MS))
   await certificates.refresh()
   const ruleSet = await rules.current()

@@ -71,15 +71,12 @@ function textOf(attempts: readonly string[], cause: string): string {
   return `${attempts.join(', or else ')}${cause && `; ${cause}`}`
 }
 
-/**
- * Adds the route to the printed steps. The step is marked as uncertain if nginx may serve a static
- * file instead of calling PHP.
- */
-export function notePhp({ text, mayServeFile }: PhpRoute, trail: Trail): void {
-  trail.note('path', text, mayServeFile ? { effect: 'may-answer' } : {})
-}
-
 /** Returns the outcome for a path that can run no script: a static file, or 404. */
 export function outcomeWithoutScript({ text, mayServeFile }: PhpRoute, trail: Trail): Outcome {
   return mayServeFile ? served('directory', text) : trail.end('path', refused('no-path', 404, text))
+}
+
+/** Adds the route to the printed steps. It is uncertain if nginx may serve a static file instead of calling PHP. */
+export function notePhp({ text, mayServeFile }: PhpRoute, trail: Trail): void {
+  trail.note('path', text, mayServeFile ? { effect: 'may-answer' } : {})
 }

@@ -68,18 +68,15 @@ export function explainPool(world: World, { home, pools }: PoolChoice, trail: Tr
   if (world.rule('canary', home) !== null)
     noteHit(world, trail, { kind: 'canary', id: home }, canaryText(home, pools))
 
-  if (pools.length === 0)
-    return trail.end(
-      'servers',
-      refused('no-server', 503, `no backend of the pool ${home} takes requests`),
-      rule,
-    )
+  const refuse = (status: number | null, text: string) =>
+    trail.end('servers', refused('no-server', status, text), rule)
+  if (pools.length === 0) return refuse(503, `no backend of the pool ${home} takes requests`)
   // In a pool's row, `failing` is set if all its backends fail their health check.
   const isFailing = (pool: string) =>
     (JSON.parse(world.row(`pool ${pool}`) ?? '{}') as PoolRow).failing
   if (pools.every(isFailing)) {
     const text = `every backend of the pool ${firstPool} fails its check. nginx tries them anyway, and answers 502 or 504 if none responds`
-    return trail.end('servers', refused('no-server', null, text), rule)
+    return refuse(null, text)
   }
 
   const backendsInUse = trail.facts.servers.filter(({ takesRequests }) => takesRequests)

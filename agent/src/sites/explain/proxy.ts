@@ -47,14 +47,11 @@ export function resolveVisitor(world: World, visit: Visit, trail: Trail): Visito
 
   const isTrusted = (address: string) =>
     rule.from.some(network => contains(parseNetwork(network), parseNetwork(address)))
-  const stepOptions = { rule: { kind: 'proxy', id: PROXY_ID } }
+  const note = (text: string) =>
+    trail.note('proxy', text, { rule: { kind: 'proxy', id: PROXY_ID } })
   if (!isTrusted(from)) {
     if (headerValue(visit, rule.header) !== undefined)
-      trail.note(
-        'proxy',
-        `${from} is not a trusted proxy, so its ${rule.header} is ignored`,
-        stepOptions,
-      )
+      note(`${from} is not a trusted proxy, so its ${rule.header} is ignored`)
     return direct
   }
 
@@ -70,11 +67,7 @@ export function resolveVisitor(world: World, visit: Visit, trail: Trail): Visito
   }
 
   const scheme = forwardedScheme(rule, visit)
-  trail.note(
-    'proxy',
-    `${from} is a trusted proxy: the visitor is ${address}, by ${scheme}`,
-    stepOptions,
-  )
+  note(`${from} is a trusted proxy: the visitor is ${address}, by ${scheme}`)
 
   // `$rn_fh` and `$rn_fp` have the forwarded host and port. `$rn_via` marks a request from a
   // trusted proxy.

@@ -42,7 +42,7 @@ export function checkProxying(location: SiteLocation, visit: Visit, trail: Trail
   const { connectionsPerClient: limit } = location
   if (limit) {
     const text = `429 if this gateway is processing ${limit} requests of the address`
-    trail.note('connections', text, { effect: 'may-answer' })
+    trail.mayAnswer('connections', text)
   }
 
   noteUpgrade(location, visit, trail)

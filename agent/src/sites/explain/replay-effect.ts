@@ -150,37 +150,34 @@ function explainWithVersion(version: RulesVersion, visit: Visit): ExplainedReque
 }
 
 /** Returns the effect of the change on one request, or null if the request is not affected. */
-function effectOn(
-  anonymous: Visit,
-  { before, after, isRenamed, withoutTls }: Change,
-): Effect | null {
+function effectOn(anonymous: Visit, change: Change): Effect | null {
+  const { before, after, isRenamed, withoutTls } = change
   const anonymousResult = explainWithVersion(before, anonymous)
   // Only successful requests are replayed. So if the old rules ask for a password, the visitor must
   // have sent the right password.
   const visit = { ...anonymous, isSignedIn: anonymousResult?.outcome.status === 401 }
-  const oldResult = visit.isSignedIn ? explainWithVersion(before, visit) : anonymousResult
-  if (oldResult === null || isRefusal(oldResult.outcome)) return null
+  const old = visit.isSignedIn ? explainWithVersion(before, visit) : anonymousResult
+  if (old === null || isRefusal(old.outcome)) return null
 
-  const newResult = explainWithVersion(after, visit)
+  const next = explainWithVersion(after, visit)
   // No site has the request's host name any more. If the change renames the site, losing the old
   // name is probably a mistake, so the effect gets the signal `rate`, which stands for a drop in
   // traffic.
-  if (newResult === null)
+  if (next === null)
     return { text: 'would reach no site', drops: 'name', ...(isRenamed && { signal: 'rate' }) }
-  if (visit.scheme === 'https' && newResult.site.tls === 'off')
+  if (visit.scheme === 'https' && next.site.tls === 'off')
     return { text: 'would no longer get HTTPS', drops: 'name' }
-  if (isRefusal(newResult.outcome)) return refusalEffect(oldResult, newResult)
+  if (isRefusal(next.outcome)) return refusalEffect(old, next)
 
-  // `outcome.location` is the URL of a redirect, whereas `newResult.location` is the site's path.
-  const { location: redirectUrl, status, reason } = newResult.outcome
-  const { pool = '', protocol } = newResult.location
+  // `outcome.location` is the URL of a redirect, whereas `next.location` is the site's path.
+  const { location: redirectUrl, status, reason } = next.outcome
+  const { pool = '', protocol } = next.location
   // The reason `no-server` means that the request would go to a pool. A protocol that ends with
   // `s`, such as `https`, uses TLS.
   if (reason === 'no-server' && protocol?.endsWith('s') && withoutTls.includes(pool))
     return { text: 'would get 502, because the backends do not speak TLS', signal: 'errors' }
-  if (redirectUrl === null)
-    return credentialsEffect(oldResult, newResult) ?? routeEffect(oldResult, newResult)
-  if (redirectUrl === oldResult.outcome.location) return null
+  if (redirectUrl === null) return credentialsEffect(old, next) ?? routeEffect(old, next)
+  if (redirectUrl === old.outcome.location) return null
 
   const url = new URL(redirectUrl, visit.url)
   const target = { url: url.href, site: after.siteFor(url.hostname)?.[0] }
@@ -199,27 +196,27 @@ function isRefusal({ kind, reason }: Outcome): boolean {
  * Whether the change obviously intends the refusal: by maintenance, by removing the path's target,
  * or by new access settings. stages/forecast.ts accepts the same refusals during the stages.
  */
-function isIntended(oldResult: ExplainedRequest, newResult: ExplainedRequest): boolean {
-  const { status, reason } = newResult.outcome
+function isIntended(old: ExplainedRequest, next: ExplainedRequest): boolean {
+  const { status, reason } = next.outcome
   if (reason === 'maintenance') return true
-  if (dropsTarget(oldResult, newResult)) return (status ?? 0) < 500
+  if (dropsTarget(old, next)) return (status ?? 0) < 500
   return (
     (status === 401 || status === 403) &&
-    !isDeepStrictEqual(oldResult.location.access, newResult.location.access)
+    !isDeepStrictEqual(old.location.access, next.location.access)
   )
 }
 
-function dropsTarget(oldResult: ExplainedRequest, newResult: ExplainedRequest): boolean {
-  return losesTarget({ before: oldResult.location, after: newResult.location }, newResult.site)
+function dropsTarget(old: ExplainedRequest, next: ExplainedRequest): boolean {
+  return losesTarget({ before: old.location, after: next.location }, next.site)
 }
 
-function refusalEffect(oldResult: ExplainedRequest, newResult: ExplainedRequest): Effect {
-  const { status, reason } = newResult.outcome
+function refusalEffect(old: ExplainedRequest, next: ExplainedRequest): Effect {
+  const { status, reason } = next.outcome
   const isDenied = status === 401 || status === 403
   const otherSignal = (status ?? 0) >= 500 ? 'errors' : 'missing'
   return {
     text: `would get ${status}${reason === 'maintenance' ? ' for maintenance' : ''}`,
-    ...(!isIntended(oldResult, newResult) && { signal: isDenied ? 'refusals' : otherSignal }),
+    ...(!isIntended(old, next) && { signal: isDenied ? 'refusals' : otherSignal }),
     // A newly required password is not a certain refusal, because clients may already send the
     // password.
     ...((reason === 'maintenance' || reason === 'access-list') && { isCertainRefusal: true }),
@@ -232,15 +229,12 @@ function refusalEffect(oldResult: ExplainedRequest, newResult: ExplainedRequest)
  * `explain` lets such requests pass, because only the real request shows whether the visitor has
  * the credentials.
  */
-function credentialsEffect(
-  oldResult: ExplainedRequest,
-  newResult: ExplainedRequest,
-): Effect | null {
+function credentialsEffect(old: ExplainedRequest, next: ExplainedRequest): Effect | null {
   const needsCertificate = ({ site: { clientCertificates } }: ExplainedRequest): boolean =>
     clientCertificates !== undefined && !clientCertificates.optional
-  if (needsCertificate(newResult) && !needsCertificate(oldResult))
+  if (needsCertificate(next) && !needsCertificate(old))
     return { text: 'would need a client certificate', signal: 'missing' }
-  if (newResult.location.access?.service && !oldResult.location.access?.service)
+  if (next.location.access?.service && !old.location.access?.service)
     return { text: 'would need the approval of the access service' }
   return null
 }
@@ -250,22 +244,20 @@ function credentialsEffect(
  * rewrite or a fixed response. The replay cannot know whether the new target has the page. So the
  * effect has no signal, and the rollout judges the change by the real traffic during its stages.
  */
-function routeEffect(oldResult: ExplainedRequest, newResult: ExplainedRequest): Effect | null {
-  const from = targetText(oldResult.location)
-  const to = targetText(newResult.location)
-  if (oldResult.outcome.location !== null) return { text: 'would no longer be redirected' }
-  if (dropsTarget(oldResult, newResult) && from !== to)
+function routeEffect(old: ExplainedRequest, next: ExplainedRequest): Effect | null {
+  const from = targetText(old.location)
+  const to = targetText(next.location)
+  if (old.outcome.location !== null) return { text: 'would no longer be redirected' }
+  if (dropsTarget(old, next) && from !== to)
     return { text: `would go to ${to} instead of ${from}`, drops: 'path' }
 
   // Giving the same path another pool or directory is an ordinary change, and is not reported.
-  const isSamePath = pathKey(oldResult.location) === pathKey(newResult.location)
+  const isSamePath = pathKey(old.location) === pathKey(next.location)
   const isSameKind =
-    oldResult.outcome.kind === newResult.outcome.kind &&
-    oldResult.outcome.status === newResult.outcome.status
+    old.outcome.kind === next.outcome.kind && old.outcome.status === next.outcome.status
   // With `strip`, the location's prefix is cut off before the request goes to the backend.
   const keepsPrefix =
-    oldResult.location.strip === newResult.location.strip &&
-    oldResult.location.rewrite === newResult.location.rewrite
+    old.location.strip === next.location.strip && old.location.rewrite === next.location.rewrite
   if (from === to || (isSamePath && isSameKind && keepsPrefix)) return null
   return { text: `would go to ${to} instead of ${from}` }
 }

@@ -15,7 +15,7 @@ import { methodsOf, pathKey } from '../model/sites/parts.ts'
 import { closedPaths, isIn, UNSAFE_PATH } from '../model/sites/rewrites.ts'
 import { refused, served, type Trail } from './world.ts'
 
-const INTERNAL_PATH_REFUSAL = refused(
+export const INTERNAL_PATH_REFUSAL = refused(
   'no-path',
   404,
   'this path is internal: visitors cannot request it directly. It is served only as the target of X-Accel-Redirect, an error page or a rewrite',
@@ -28,15 +28,8 @@ export function lengthRefusal(
 ): Outcome | null {
   const limit = pathLimitOf(locations)
   if (limit === null || path.length <= limit) return null
-  return refused(
-    'bad-request',
-    414,
-    `the path is too long: the site's patterns allow paths of up to ${limit} bytes`,
-  )
-}
-
-export function internalRefusal({ internal }: ResolvedLocation): Outcome | null {
-  return internal ? INTERNAL_PATH_REFUSAL : null
+  const text = `the path is too long: the site's patterns allow paths of up to ${limit} bytes`
+  return refused('bad-request', 414, text)
 }
 
 export function userAgentRefusal(
@@ -67,12 +60,9 @@ export function rewriteRefusal(
   rewrite: string,
   path: Buffer,
 ): Outcome | null {
-  if (new RegExp(UNSAFE_PATH).test(path.toString('latin1')))
-    return refused(
-      'bad-request',
-      400,
-      'the rewritten path has //, a dot segment or a control character',
-    )
+  const isUnsafe = new RegExp(UNSAFE_PATH).test(path.toString('latin1'))
+  const text = 'the rewritten path has //, a dot segment or a control character'
+  if (isUnsafe) return refused('bad-request', 400, text)
 
   // `closedPaths` lists the internal paths that this rewrite must not reach through a capture.
   const isClosed = (): boolean => closedPaths(rewrite, locations).some(closed => isIn(closed, path))

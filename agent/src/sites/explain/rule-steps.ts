@@ -86,17 +86,14 @@ function noteLimits(
   // An empty `$raft_allowed` makes the script ignore all `allow` rules, so the limits of an exempt
   // visitor are found too. `debtOf` returns the debt of a bucket.
   const variables = { ...scene.variables, raft_allowed: '' }
-  const applicable = runKind(
-    { ...scene, variables, debtOf: () => FULL_BUCKET_DEBT_MS },
-    'limit',
-  ).hits
+  const full = { ...scene, variables, debtOf: () => FULL_BUCKET_DEBT_MS }
+  const applicable = runKind(full, 'limit').hits
   for (const hit of applicable.filter(({ id }) => !hits.some(exceeded => exceeded.id === id)))
     noteHit(world, trail, hit, `this visitor is ${isExempt ? 'exempt' : 'within it now'}`)
 
   if (unknownVariables.length === 0) return
   const text = `limits also read $${[...new Set(unknownVariables)].join(', $')}, which only a real request has`
-  // `may-answer` marks a step that might end the real request.
-  trail.note('limit', text, { effect: 'may-answer' })
+  trail.mayAnswer('limit', text)
 }
 
 /**

@@ -52,7 +52,7 @@ import type { Visitor } from './proxy.ts'
 import { checkProxying } from './proxying-steps.ts'
 import {
   fixedOutcome,
-  internalRefusal,
+  INTERNAL_PATH_REFUSAL,
   lengthRefusal,
   methodRefusal,
   noteErrorPage,
@@ -120,6 +120,13 @@ export interface ArrivedRequest {
   readonly trail: Trail
 }
 
+/** A request in one location of its site. */
+interface LocatedRequest extends ArrivedRequest {
+  readonly id: string
+  readonly location: ResolvedLocation
+  readonly locations: ReturnType<typeof resolveLocations>
+}
+
 export function explainSite(arrival: ArrivedRequest, id: string, site: Site): Outcome {
   const { world, scene, visitor, trail } = arrival
   const { visit } = scene
@@ -131,9 +138,7 @@ export function explainSite(arrival: ArrivedRequest, id: string, site: Site): Ou
   if (CHALLENGE_PATH.test(path)) {
     if (lacksClientCertificate(site, visit) || isExemptAsChallenge(scene, world.steps))
       return trail.end('path', CHALLENGE_NOT_FOUND)
-    trail.note('path', 'nginx answers if this is the ACME challenge of a running order', {
-      effect: 'may-answer',
-    })
+    trail.mayAnswer('path', 'nginx answers if this is the ACME challenge of a running order')
   } else if (visitor.scheme === 'http' && site.tls !== 'off' && !site.keepHttp) {
     return trail.end('site', httpsRedirect(world, visit))
   } else if (lacksClientCertificate(site, visit)) {
@@ -160,9 +165,8 @@ function explainPath(
   const options = listedOptions(site, location)
   if (options.length > 0) trail.note('options', options.join(', '))
 
-  const internal = isRewritten ? null : internalRefusal(location)
-  if (internal !== null) return trail.end('path', internal)
-  const outcome = explainLocation(arrival, id, location, locations)
+  if (location.internal && !isRewritten) return trail.end('path', INTERNAL_PATH_REFUSAL)
+  const outcome = explainLocation({ ...arrival, id, location, locations })
   if (outcome !== null) {
     noteErrorPage(location, outcome, trail)
     return outcome
@@ -192,51 +196,40 @@ function explainPath(
  * Returns the outcome in one location, or null if the request is allowed and the location rewrites
  * it.
  */
-function explainLocation(
-  arrival: ArrivedRequest,
-  id: string,
-  location: ResolvedLocation,
-  locations: ReturnType<typeof resolveLocations>,
-): Outcome | null {
-  const { world, scene, visitor, trail } = arrival
+function explainLocation(request: LocatedRequest): Outcome | null {
+  const { world, scene, visitor, trail, location } = request
   const { pool, directory, rewrite, access = {} } = location
   // These checks cover CORS, the length of a FastCGI body, connection limits and upgrades.
   const proxyingOutcome = checkProxying(location, scene.visit, trail)
   if (proxyingOutcome !== null) return proxyingOutcome
-  const earlyOutcome = responseBeforeAccessCheck(arrival, id, location, locations)
+  const earlyOutcome = responseBeforeAccessCheck(request)
   if (earlyOutcome !== null) return trail.end('path', earlyOutcome)
 
   // `php` describes what nginx tries in a PHP directory. `choice` is the pool that gets the
   // request, or null if no backend is involved.
-  const php = phpRouteFor(arrival, id, location, locations)
-  const hasPool = pool !== undefined && !(directory && directoryFault(world, id, location))
+  const php = phpRouteFor(request)
+  const hasPool = pool !== undefined && !(directory && directoryFault(request))
   const choice = hasPool && php?.mayRunScript !== false ? choosePool(scene, pool) : null
 
   const refusal = checkAccess(access, scene.visit, visitor.address, trail)
   if (refusal !== null || rewrite !== undefined) return refusal
 
-  noteLinks(location, trail)
+  noteLinks(request)
   if (choice === null)
-    return php
-      ? outcomeWithoutScript(php, trail)
-      : outcomeWithoutBackend(arrival, id, location, locations)
+    return php ? outcomeWithoutScript(php, trail) : outcomeWithoutBackend(request)
   if (php) notePhp(php, trail)
-  else if (directory !== undefined) noteFile(arrival, location)
-  if (location.cache) noteCache(arrival, id, location)
+  else if (directory !== undefined) noteFile(request)
+  if (location.cache) noteCache(request)
   return explainPool(world, choice, trail)
 }
 
-function phpRouteFor(
-  { world, scene }: ArrivedRequest,
-  id: string,
-  location: ResolvedLocation,
-  locations: ReturnType<typeof resolveLocations>,
-): PhpRoute | null {
-  const runsScripts = runsPhp(location) && !directoryFault(world, id, location)
+function phpRouteFor(request: LocatedRequest): PhpRoute | null {
+  const { scene, location, locations } = request
+  const runsScripts = runsPhp(location) && !directoryFault(request)
   return runsScripts ? phpRouteOf(location, locations, String(scene.visit.path ?? '')) : null
 }
 
-function noteLinks({ directory, followLinks }: ResolvedLocation, trail: Trail): void {
+function noteLinks({ location: { directory, followLinks }, trail }: LocatedRequest): void {
   if (directory !== undefined && !followLinks) trail.note('path', FOREIGN_LINKS_TEXT)
 }
 
@@ -287,12 +280,9 @@ function targetText(location: ResolvedLocation): string {
 }
 
 /** Returns the response that nginx gives before it checks access, or null. */
-function responseBeforeAccessCheck(
-  { world, scene: { visit } }: ArrivedRequest,
-  id: string,
-  location: ResolvedLocation,
-  locations: ReturnType<typeof resolveLocations>,
-): Outcome | null {
+function responseBeforeAccessCheck(request: LocatedRequest): Outcome | null {
+  const { location, locations } = request
+  const { visit } = request.scene
   const size = bodySizeOf(location)
   const bytes = bytesOfSize(size)
   if (bytes > 0 && Number(headerValue(visit, 'content-length')) > bytes)
@@ -309,16 +299,13 @@ function responseBeforeAccessCheck(
   )
   if (isPage && needsFinalSlash(location) && String(visit.path) === location.base)
     return finalSlashRedirect(visit)
-  if (location.directory === undefined || directoryFault(world, id, location)) return null
-  return directoryResponse(location, visit, locations)
+  if (location.directory === undefined || directoryFault(request)) return null
+  return directoryResponse(request)
 }
 
 /** Returns the redirect or 404 that a directory gives before the access check, or null. */
-function directoryResponse(
-  location: ResolvedLocation,
-  visit: Visit,
-  locations: ReturnType<typeof resolveLocations>,
-): Outcome | null {
+function directoryResponse({ scene, location, locations }: LocatedRequest): Outcome | null {
+  const { visit } = scene
   const path = String(visit.path)
   // `fileBaseOf` is the prefix of the request's path that stands for the directory itself.
   if (runsPhp(location) && path === fileBaseOf(location)) return finalSlashRedirect(visit)
@@ -344,11 +331,11 @@ export function finalSlashRedirect(visit: Visit): Outcome {
  * Returns why this gateway may not serve the location's directory, or undefined if the directory is
  * allowed.
  */
-function directoryFault(
-  world: World,
-  id: string,
-  { directory }: ResolvedLocation,
-): string | undefined {
+function directoryFault({
+  world,
+  id,
+  location: { directory },
+}: LocatedRequest): string | undefined {
   return problemsOfSite(world, id)
     .map(siteConditionOf)
     .find(condition => isReason(condition, 'directory-forbidden') && isAbout(condition, directory))
@@ -358,26 +345,19 @@ function directoryFault(
 /**
  * Returns the outcome of a location that uses no backend: a module, a fixed response, a redirect or a file.
  */
-function outcomeWithoutBackend(
-  { world, scene: { visit }, trail }: ArrivedRequest,
-  id: string,
-  location: ResolvedLocation,
-  locations: ReturnType<typeof resolveLocations>,
-): Outcome {
+function outcomeWithoutBackend(request: LocatedRequest): Outcome {
+  const { trail, location, locations } = request
+  const { visit } = request.scene
   const { redirect, directory, respond, status = 301 } = location
   if (location.machine !== undefined)
     return served('pool', `the state machine ${location.machine}, if it lists this as public`)
   if (respond !== undefined) return trail.end('path', fixedOutcome(location, respond.status))
-  if (redirect !== undefined)
-    return redirected(
-      status,
-      redirectUrlOf(location, visit),
-      `the site redirects ${pathKey(location)}`,
-    )
+  const why = `the site redirects ${pathKey(location)}`
+  if (redirect !== undefined) return redirected(status, redirectUrlOf(location, visit), why)
   if (directory === undefined)
     return refused('no-path', 404, 'no path of the site matches the request')
 
-  const fault = directoryFault(world, id, location)
+  const fault = directoryFault(request)
   if (fault !== undefined) return trail.end('path', refused('no-path', 503, fault))
   if (needsLookup(location, { locations }) && isHiddenName(String(visit.path)))
     return trail.end('path', DOT_NAME)
@@ -389,9 +369,9 @@ function outcomeWithoutBackend(
       'directory',
       `the file ${file}, or else ${location.listing ? "a folder's listing or " : ''}${fallback ?? '404'}`,
     )
-  const why = `unless ${file} is a folder: ${NO_SCRIPT_SOURCE_TEXT}`
-  if (fallback !== undefined) return served('directory', `the fallback ${fallback}, ${why}`)
-  return trail.end('path', refused('no-path', 404, why))
+  const unless = `unless ${file} is a folder: ${NO_SCRIPT_SOURCE_TEXT}`
+  if (fallback !== undefined) return served('directory', `the fallback ${fallback}, ${unless}`)
+  return trail.end('path', refused('no-path', 404, unless))
 }
 
 /** Names the files that nginx looks for. */
@@ -403,11 +383,11 @@ function filesFor(location: ResolvedLocation, path: string): string {
 }
 
 /** Notes the file that nginx tries before the backends. */
-function noteFile({ scene: { visit }, trail }: ArrivedRequest, location: ResolvedLocation): void {
+function noteFile({ scene: { visit }, trail, location }: LocatedRequest): void {
   const path = String(visit.path)
   const isRead = visit.method === 'GET' || visit.method === 'HEAD'
   if (!isRead || isHiddenName(path) || isHiddenScript(path, location)) return
-  trail.note('path', `the file ${filesFor(location, path)}, if it exists`, { effect: 'may-answer' })
+  trail.mayAnswer('path', `the file ${filesFor(location, path)}, if it exists`)
 }
 
 /** Returns the file for a path, relative to the location's directory. */
@@ -447,11 +427,7 @@ function whyHasCredentials(visit: Visit, site: Site, location: ResolvedLocation)
   return hasUnnamedVisitors(location) ? 'the access service may have recognised the visitor' : null
 }
 
-function noteCache(
-  { world, scene, trail }: ArrivedRequest,
-  id: string,
-  location: ResolvedLocation,
-): void {
+function noteCache({ world, scene, trail, id, location }: LocatedRequest): void {
   const header = UNCACHED_HEADERS.find(name => headerValue(scene.visit, name))
   if (!location.cacheShared && header !== undefined) {
     trail.note('cache', `bypassed: the request has the header ${header}`)
@@ -469,7 +445,7 @@ function noteCache(
     credential === null
       ? `the cache answers if it has this page${storing}`
       : `the cache answers only with a response that has public or s-maxage: ${credential}`
-  trail.note('cache', text, { effect: 'may-answer' })
+  trail.mayAnswer('cache', text)
   // The script's function `generation` finds the purge rules that cover this page, and reports each
   // of them as a hit.
   const { hits } = runScript(scene, ({ variables }) => variables.generation)

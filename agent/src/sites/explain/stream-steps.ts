@@ -48,7 +48,7 @@ export function explainConnection(world: World, connection: Connection): Explana
   const { transport, host, port, from } = connection
   const trail = new Trail()
   // `lag` is a warning that nginx has not applied all stored rules yet.
-  if (world.lag !== null) trail.note('gateway', world.lag, { effect: 'may-answer' })
+  if (world.lag !== null) trail.mayAnswer('gateway', world.lag)
   const outcome = routeConnection(world, connection, trail)
   return {
     method: transport.toUpperCase(),

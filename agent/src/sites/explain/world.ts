@@ -98,6 +98,11 @@ export class Trail {
     this.steps.push({ stage, rule, effect, text })
   }
 
+  /** Adds a step that might end the real request. */
+  mayAnswer(stage: string, text: string): void {
+    this.note(stage, text, { effect: 'may-answer' })
+  }
+
   /** Adds the step that ends the request, and returns its outcome. */
   end(stage: string, outcome: Outcome, rule: ExplainStep['rule'] = null): Outcome {
     this.note(stage, outcome.text, { effect: 'answers', rule })

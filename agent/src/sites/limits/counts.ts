@@ -31,6 +31,7 @@ import type { Clock } from '../../lib/os/clock.ts'
 import type { Allowance } from '../../lib/pure/allowance.ts'
 import { decodeOrNull } from '../../lib/pure/bytes.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
+import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { CacheClient } from '../../platform/nginx-memory.ts'
 import type { NodeId } from '../../raft/types.ts'
 import type { Collected, CollectRequest, Count } from '../../types/njs-types.ts'
@@ -145,13 +146,7 @@ export class CountExchange {
   }
 
   /** Starts or stops the counting. Call it after each change of the rules. */
-  onRulesChanged({
-    hasRules,
-    hasLimits,
-  }: {
-    readonly hasRules: boolean
-    readonly hasLimits: boolean
-  }): void {
+  onRulesChanged({ hasRules, hasLimits }: Record<'hasRules' | 'hasLimits', boolean>): void {
     this.#hasLimits = hasLimits
     this.#mayHaveRemovedRules = true
     if (hasLimits) this.#wakeCollectLoop()
@@ -253,10 +248,8 @@ export class CountExchange {
       const waitMs = this.#hasLimits ? HEARTBEAT_MS : 0
       // While no member is silent, nginx may assume for the next `SILENCE_MS` that its counts cover
       // the fleet.
-      const collected = await nginx.collect(
-        waitMs,
-        this.#silentMembers.length === 0 ? SILENCE_MS : 0,
-      )
+      const sharedForMs = this.#silentMembers.length === 0 ? SILENCE_MS : 0
+      const collected = await nginx.collect(waitMs, sharedForMs)
       if (collected === null) await this.#pause(RETRY_MS)
       else {
         this.#onCollected(collected)
@@ -378,15 +371,12 @@ export class NginxCounters {
     const body = JSON.stringify({ waitMs, sharedForMs } satisfies CollectRequest)
     const response = await this.#collecting.post(body, '/counts/collect')
     if (response.kind !== 'answer' || response.status !== 200) return null
-    try {
-      const collected = JSON.parse(response.body) as Collected
-      // If this agent was stalled, it reads the response late. The period is extended by that
-      // delay, so that it still begins at the right time.
-      const lateMs = Math.max(0, Date.now() - collected.at)
-      return { ...collected, periodMs: collected.periodMs + lateMs }
-    } catch {
-      return null
-    }
+    const collected = parsedOrNull<Collected>(() => JSON.parse(response.body))
+    if (collected === null) return null
+    // If this agent was stalled, it reads the response late. The period is extended by that
+    // delay, so that it still begins at the right time.
+    const lateMs = Math.max(0, Date.now() - collected.at)
+    return { ...collected, periodMs: collected.periodMs + lateMs }
   }
 
   /** Raises buckets in nginx to at least these debts, and returns whether that succeeded. */

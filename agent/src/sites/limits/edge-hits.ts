@@ -18,15 +18,8 @@ const RULES_PER_KIND = 1_000
 const KEY_CHARS_MAX = 300
 const RESPONSE_CHARS_MAX = 400_000
 
-const hitList = z.array(
-  z.tuple([
-    z.string().max(KEY_CHARS_MAX),
-    z
-      .int()
-      .min(0)
-      .max(2 ** 48),
-  ]),
-)
+const HITS_MAX = 2 ** 48
+const hitList = z.array(z.tuple([z.string().max(KEY_CHARS_MAX), z.int().min(0).max(HITS_MAX)]))
 
 /** Tells `Gather` how to query the edges, and how to merge their responses. */
 const EDGE_HITS_TOPIC: MergedEdges<null, readonly Count[], readonly Count[]> = {
@@ -65,7 +58,7 @@ export function registerEdgeHitsQuery(
 function sumAndKeepBusiest(counts: Iterable<Count>): Count[] {
   const sums = new Map<string, number>()
   for (const [key, hits] of counts)
-    if (key.length <= KEY_CHARS_MAX) sums.set(key, Math.min(2 ** 48, (sums.get(key) ?? 0) + hits))
+    if (key.length <= KEY_CHARS_MAX) sums.set(key, Math.min(HITS_MAX, (sums.get(key) ?? 0) + hits))
 
   const keptByKind = new Map<string, number>()
   let chars = 0

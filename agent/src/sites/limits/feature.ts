@@ -131,11 +131,8 @@ function addMetrics({ hits, buckets, crowding, silentMembers }: LimitCounts, int
   const silent =
     'Members whose requests the rate limits of this gateway do not count, because no counts arrive from them.'
   into.gauge('limit_silent_members', silent, silentMembers.length)
-  into.gauge(
-    'limit_buckets',
-    'Pairs of rate limit and visitor that this agent keeps track of.',
-    buckets.size,
-  )
+  const pairs = 'Pairs of rate limit and visitor that this agent keeps track of.'
+  into.gauge('limit_buckets', pairs, buckets.size)
   const evicted =
     'Buckets that this agent forgot early, because there were too many. nginx keeps them.'
   into.counter('limit_buckets_evicted_total', evicted, buckets.evicted)

@@ -67,7 +67,8 @@ export class FleetBuckets {
   /** The keys of the buckets whose changes nginx has not received yet. */
   readonly #changed = new Set<string>()
   readonly #sizeMax: number
-  #evicted = 0
+  /** The number of buckets that were dropped before they were empty. */
+  evicted = 0
 
   constructor(sizeMax: number = BUCKETS_MAX) {
     this.#sizeMax = sizeMax
@@ -75,11 +76,6 @@ export class FleetBuckets {
 
   get size(): number {
     return this.#buckets.size
-  }
-
-  /** The number of buckets that were dropped before they were empty. */
-  get evicted(): number {
-    return this.#evicted
   }
 
   /**
@@ -138,11 +134,8 @@ export class FleetBuckets {
   ): readonly Cost[] {
     if (costs.length <= countMax) return costs
     const levelOf = (key: string): number => this.#buckets.get(key)?.emptyAt ?? 0
-    const isKept = fairShareFilter(
-      costs.map(([key]) => key),
-      levelOf,
-      countMax,
-    )
+    const keys = costs.map(([key]) => key)
+    const isKept = fairShareFilter(keys, levelOf, countMax)
     return costs.filter(([key]) => isKept(key))
   }
 
@@ -152,7 +145,7 @@ export class FleetBuckets {
    * count these costs twice.
    */
   greatestDebts(countMax: number, now: number): Count[] {
-    const debtOf = (key: string): number => (this.#buckets.get(key)?.emptyAt ?? now) - now
+    const debtOf = (key: string): number => this.debtOf(key, now)
     const keys = [...this.#buckets.keys()].filter(key => debtOf(key) > LATE_MS)
     return keys.filter(fairShareFilter(keys, debtOf, countMax)).map(key => [key, debtOf(key)])
   }
@@ -212,7 +205,7 @@ export class FleetBuckets {
     const isKept = fairShareFilter(this.#buckets.keys(), levelOf, Math.floor(this.#sizeMax * 0.75))
     for (const [key, { emptyAt }] of this.#buckets) {
       if (isKept(key)) continue
-      if (emptyAt > now) this.#evicted++
+      if (emptyAt > now) this.evicted++
       this.#drop(key)
     }
   }

@@ -10,7 +10,9 @@
 
 import { createHash } from 'node:crypto'
 import { z } from 'zod'
+import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import type { CompiledLimit, LimitCondition } from '../../types/njs-types.ts'
+import { asciiLowerCase } from '../compiler/output/tables.ts'
 import {
   COMMON_FIELDS,
   LINE,
@@ -151,11 +153,8 @@ function coverageText({ match, by }: Limit, id: string): string {
  * condition that contains them would never match.
  */
 function isPlainPath(path: string): boolean {
-  try {
-    return !/\/\/|\/\.\.?(?:\/|$)/.test(decodeURIComponent(path))
-  } catch {
-    return false
-  }
+  const decoded = parsedOrNull(() => decodeURIComponent(path))
+  return decoded !== null && !/\/\/|\/\.\.?(?:\/|$)/.test(decoded)
 }
 
 function compileAll(limits: ReadonlyMap<string, Limit>): CompiledLimit[] {
@@ -192,7 +191,7 @@ function conditionsOf(id: string, { match }: Limit): Conditions {
 function parseCondition(text: string): readonly [variable: string, value: string] {
   const rest = text.slice(text.indexOf(':') + 1)
   if (text.startsWith('path:')) {
-    const path = decodeURIComponent(rest).replace(/[A-Z]+/g, letters => letters.toLowerCase())
+    const path = asciiLowerCase(decodeURIComponent(rest))
     return ['/', path.replace(/^\/$/, '/*').replace(/\/$/, '')]
   }
   if (text.startsWith('host:')) return ['host', rest.toLowerCase()]
@@ -220,17 +219,7 @@ function compile(id: string, limit: Limit, conditions: Conditions): CompiledLimi
   // `by` says what identifies a visitor: a word such as `ip`, or a field that becomes an nginx
   // variable.
   const visitor = by.includes(':') ? `$${variableOf(by)}` : by
-  const tests = [...conditions].map(([variable, values]): LimitCondition => [variable, ...values])
-  return [
-    costMs,
-    capacityMs,
-    prefix,
-    visitor,
-    tests.length === 0 ? 0 : tests,
-    headers,
-    dryRun,
-    id,
-    count,
-    seconds,
-  ]
+  const list = [...conditions].map(([variable, values]): LimitCondition => [variable, ...values])
+  const tests = list.length === 0 ? 0 : list
+  return [costMs, capacityMs, prefix, visitor, tests, headers, dryRun, id, count, seconds]
 }

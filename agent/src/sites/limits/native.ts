@@ -15,6 +15,7 @@
  * calls this file.
  */
 
+import { groupBy } from '../../lib/pure/group-by.ts'
 import type { CompiledLimit } from '../../types/njs-types.ts'
 import {
   comment,
@@ -37,7 +38,7 @@ import {
 } from '../model/rules/compiled.ts'
 import { SiteReach } from '../model/rules/site-reach.ts'
 import { SITE_LIMIT_VARIABLE, SITE_VARIABLE } from '../model/sites/own-rules.ts'
-import { COPIES_PER_LIMIT_MAX, conditionsOf } from './rows.ts'
+import { CONDITIONS, COPIES_PER_LIMIT_MAX, conditionsOf } from './rows.ts'
 
 /**
  * Matches the variables that always exist. nginx refuses a configuration that names an unknown
@@ -64,7 +65,6 @@ const NAMES_BYTES_MAX = 600
  */
 const BUCKET_PREFIX = 2
 const BY = 3
-const CONDITIONS = 4
 const SENDS_HEADERS = 5
 
 export function nativeLimits(
@@ -162,19 +162,15 @@ function singleLimitMark(
  */
 function onlyLimitsOfSites(limits: readonly CompiledLimit[]): Map<string, CompiledLimit> {
   if (limits.some(limit => limit[CONDITIONS] === 0)) return new Map()
-  const bySite = new Map<string, CompiledLimit[]>()
-  for (const limit of limits) {
+  // `SITE_VARIABLE` holds the name of the request's site. These limits have no other condition.
+  const siteOf = (limit: CompiledLimit): string | undefined => {
     const [[variable, site = ''] = [], other] = limit[CONDITIONS] || []
-    // `SITE_VARIABLE` holds the name of the request's site. So this limit has no condition but the
-    // site.
-    if (variable === SITE_VARIABLE && other === undefined)
-      bySite.set(site, [...(bySite.get(site) ?? []), limit])
+    return variable === SITE_VARIABLE && other === undefined ? site : undefined
   }
-  return new Map(
-    [...bySite].flatMap(([site, [limit, second]]) =>
-      limit && !second && isSimple(limit) ? [[site, limit]] : [],
-    ),
-  )
+  const only = new Map<string, CompiledLimit>()
+  for (const [site, [limit, second]] of groupBy(limits, siteOf))
+    if (site !== undefined && limit && !second && isSimple(limit)) only.set(site, limit)
+  return only
 }
 
 function siteDirectives(limit: CompiledLimit): Statements {
@@ -215,12 +211,10 @@ function variablesOf(limit: CompiledLimit): Statements {
  * conditions of the most limits.
  */
 function commonFields(limits: readonly CompiledLimit[]): string[] {
-  const limitCounts = new Map<string, number>()
-  for (const [variable] of limits.flatMap(limit => limit[CONDITIONS] || [])) {
-    if (KNOWN_FIELD.test(variable)) limitCounts.set(variable, (limitCounts.get(variable) ?? 0) + 1)
-  }
-  const common = [...limitCounts]
-    .sort((a, b) => b[1] - a[1] || (a[0] < b[0] ? -1 : 1))
+  const variables = limits.flatMap(limit => limit[CONDITIONS] || []).map(([variable]) => variable)
+  const common = [...groupBy(variables, variable => variable)]
+    .filter(([variable]) => KNOWN_FIELD.test(variable))
+    .sort((a, b) => b[1].length - a[1].length || (a[0] < b[0] ? -1 : 1))
     .slice(0, FIELDS_MAX)
   return common.map(([variable]) => variable).sort()
 }
@@ -247,14 +241,8 @@ function triggersOf(limit: CompiledLimit, fields: readonly string[]): Trigger[] 
   narrow(SITE_VARIABLE, site => ({ fields: [[SITE_VARIABLE, site]] }))
   // The variable `/` stands for the path. With `skipsParameters`, any path that contains `;` or `\`
   // may match too.
-  narrow('/', path => ({
-    path: {
-      type: 'prefix',
-      text: path.replace(/\*$/, ''),
-      ignoreCase: true,
-      skipsParameters: true,
-    },
-  }))
+  const loose = { type: 'prefix', ignoreCase: true, skipsParameters: true } as const
+  narrow('/', path => ({ path: { ...loose, text: path.replace(/\*$/, '') } }))
   for (const variable of fields) {
     narrow(variable, (value, { fields: before = [] }) => ({
       fields: [...before, [variable, value]],

@@ -67,7 +67,7 @@ const INDEXED_START = /^[ -~]{0,100}/
  * The position of the conditions in the tuple `CompiledLimit`. That element is the number 0 if the
  * limit has no conditions.
  */
-const CONDITIONS = 4
+export const CONDITIONS = 4
 
 export function conditionsOf(limit: CompiledLimit): Conditions {
   return new Map((limit[CONDITIONS] || []).map(([variable, ...values]) => [variable, values]))

@@ -167,10 +167,8 @@ export class TreeCounts {
     for (const [key] of costs) {
       if (!this.#publishIfNearlyFull(sums, key, since) || !needsDebtsBack || !sums.isShared(key))
         continue
-      this.#keysForMembers.set(
-        member,
-        (this.#keysForMembers.get(member) ?? new Set<string>()).add(key),
-      )
+      const keys = this.#keysForMembers.get(member) ?? new Set<string>()
+      this.#keysForMembers.set(member, keys.add(key))
       this.#flushSoon()
     }
   }
@@ -326,11 +324,10 @@ export class TreeCounts {
   /** Returns the greatest debts, for a child that has just connected. */
   #greatestDebts(): TreeCount[] {
     const now = this.#options.clock.now()
-    if (this.#cachedDebts === null || now - this.#cachedDebts.at > LATE_MS)
-      this.#cachedDebts = {
-        at: now,
-        debts: this.publishedDebts.greatestDebts(CATCH_UP_DEBTS_MAX, now),
-      }
+    if (this.#cachedDebts === null || now - this.#cachedDebts.at > LATE_MS) {
+      const debts = this.publishedDebts.greatestDebts(CATCH_UP_DEBTS_MAX, now)
+      this.#cachedDebts = { at: now, debts }
+    }
     return this.#cachedDebts.debts.map(([key]) => [key, this.publishedDebts.debtOf(key, now), 0])
   }
 

@@ -50,11 +50,7 @@ const FILE_HELP = 'JSON as "rules list --json" prints it; - is standard input'
  * The subcommands that switch rules: their names, their help text, and the fields that they merge
  * into the rule. Null removes a field, and `dryRun` is the field of a count-only rule.
  */
-const SWITCH_COMMANDS: readonly (readonly [
-  names: string[],
-  description: string,
-  fields: object,
-])[] = [
+const SWITCH_COMMANDS: readonly [names: string[], description: string, fields: object][] = [
   [['on'], 'activate rules again, after "off" or "count-only"', { off: null, dryRun: null }],
   [
     ['count-only', 'dry-run'],
@@ -191,10 +187,8 @@ function addMaintenanceCommands(program: Command): void {
     .writes((context, hosts: string[], options: MaintenanceOptions) => {
       const retryAfter = options.retryAfter && Math.round(options.retryAfter / 1000)
       const rule = { ...commonFields(options), except: options.except, retryAfter }
-      return setRules(
-        context,
-        hosts.map(id => ({ kind, id, rule })),
-      )
+      const changes = hosts.map(id => ({ kind, id, rule }))
+      return setRules(context, changes)
     })
   addRemoveListShow(parent, kind, 'shop.example').alias('off').description('open sites again')
 }

@@ -18,7 +18,7 @@
  */
 
 import { z } from 'zod'
-import { messageOf } from '../../lib/pure/error-message.ts'
+import { messageThrownBy } from '../../lib/pure/error-message.ts'
 import type { PatternEntry, PatternFlags } from '../../types/njs-types.ts'
 import { isSlow, literalStart, programOf } from '../model/expressions/expression.ts'
 import type { CommonFields } from '../model/rules/api-types.ts'
@@ -26,7 +26,6 @@ import {
   COMMON_FIELDS,
   type Compiler,
   type Completion,
-  type RowChanges,
   SOURCE,
   Tally,
 } from '../model/rules/kind.ts'
@@ -112,28 +111,15 @@ export function withOrder<Rule extends OrderedRule>(
  * Returns null if nginx can run it, or if the pattern is not a regular expression.
  */
 export function expressionFault(pattern: Pattern, rule: OrderedRule): string | null {
-  try {
-    if (pattern.type === 'expression')
-      programOf(pattern.text, matchOptionsOf(pattern, rule).ignoreCase)
-    return null
-  } catch (error) {
-    return messageOf(error)
-  }
-}
-
-/**
- * Whether the rule has a regular expression that can backtrack heavily.
- * @param rule a rule that has passed `expressionFault`
- */
-function hasSlowExpression(rule: OrderedRule, id: string): boolean {
-  const pattern = parsePattern(id)
-  if (pattern.type !== 'expression') return false
-  return isSlow(programOf(pattern.text, matchOptionsOf(pattern, rule).ignoreCase))
+  if (pattern.type !== 'expression') return null
+  return messageThrownBy(() => programOf(pattern.text, matchOptionsOf(pattern, rule).ignoreCase))
 }
 
 /** Implements `RuleKind.warnings` for rules with a regular expression. */
 export function expressionWarnings(rule: OrderedRule, id: string): string[] {
-  if (!hasSlowExpression(rule, id)) return []
+  const pattern = parsePattern(id)
+  if (pattern.type !== 'expression') return []
+  if (!isSlow(programOf(pattern.text, matchOptionsOf(pattern, rule).ignoreCase))) return []
   return [
     'this regular expression can backtrack heavily, so gateways run it in a slower matcher, which may skip it for very long URLs. To avoid that, begin it with ^, write [^/]+ in place of .*, and leave optional parts out of repeated groups: (/\\w+)+/? in place of (/\\w+/?)+',
   ]

@@ -65,6 +65,16 @@ function exampleBan(id: string): object {
   return { changes: [{ kind: 'deny', id, rule: { reason: 'scan' } }] }
 }
 
+/** What the routes that change rules have in common. */
+const CHANGES_RULES = {
+  ...FOR_ADMINS,
+  ...WITH_STRICT_MODE,
+  permission: 'scoped',
+  needsKeys: true,
+  on: 'leader',
+  tag: 'cluster',
+} as const
+
 export function ruleRoutes(kinds: readonly RuleKind[]): readonly RouteOf<RuleBook>[] {
   return [changeRoute(kinds), PREVIEW_ROUTE, IMPORT_ROUTE, LIST_ROUTE]
 }
@@ -80,14 +90,9 @@ function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
     changes: z.array(z.union([...changesByKind, other])).max(CHANGES_MAX),
   })
   return route('POST /v1/rules', {
-    ...FOR_ADMINS,
-    ...WITH_STRICT_MODE,
-    permission: 'scoped',
+    ...CHANGES_RULES,
     name: 'rules',
-    needsKeys: true,
     forPage: true,
-    on: 'leader',
-    tag: 'cluster',
     summary: 'Set and remove rules of all gateways: all changes are made, or none.',
     body: { schema: ruleChanges, documented, large: true },
     reply: {
@@ -113,14 +118,9 @@ function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
 }
 
 const PREVIEW_ROUTE: RouteOf<RuleBook> = route('POST /v1/rules/preview', {
-  ...FOR_ADMINS,
-  ...WITH_STRICT_MODE,
-  permission: 'scoped',
+  ...CHANGES_RULES,
   name: 'rules-preview',
-  needsKeys: true,
   forPage: true,
-  on: 'leader',
-  tag: 'cluster',
   summary: 'Check changes of rules as `POST /v1/rules` does, and write nothing.',
   body: { schema: ruleChanges, large: true },
   reply: { description: 'The changes would be made.', schema: rulesChanged },
@@ -141,13 +141,8 @@ const PREVIEW_ROUTE: RouteOf<RuleBook> = route('POST /v1/rules/preview', {
 })
 
 const IMPORT_ROUTE: RouteOf<RuleBook> = route(`POST ${IMPORTS_PATH}`, {
-  ...FOR_ADMINS,
-  ...WITH_STRICT_MODE,
-  permission: 'scoped',
+  ...CHANGES_RULES,
   name: 'rules-imports',
-  needsKeys: true,
-  on: 'leader',
-  tag: 'cluster',
   summary:
     'Send many changes of rules in parts. After the last part, all changes are made, or none.',
   body: { schema: importPart, large: true },

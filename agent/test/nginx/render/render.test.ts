@@ -5,8 +5,9 @@ import {
   type RenderInput,
   type RenderOptions,
 } from '../../../src/nginx/render/input.ts'
-import { DEFAULTS, render } from '../../../src/nginx/render/render.ts'
+import { render } from '../../../src/nginx/render/render.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
+import { DEFAULTS } from './defaults.ts'
 
 const OPTIONS: RenderOptions = {
   ...DEFAULTS,

@@ -1,4 +1,5 @@
 /** Each block with a `js_import` costs nginx a virtual machine of about 8 MB, and `nginx -t` does not check the names of functions. */
+
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { compileFunction } from 'node:vm'
@@ -6,9 +7,10 @@ import t from 'tap'
 import { PACKAGE_ROOT } from '../../../src/lib/os/package-files.ts'
 import { readTemplates } from '../../../src/nginx/render/gather.ts'
 import type { RenderOptions } from '../../../src/nginx/render/input.ts'
-import { DEFAULTS, render } from '../../../src/nginx/render/render.ts'
+import { render } from '../../../src/nginx/render/render.ts'
 import { readRuleSteps } from '../../../src/nginx/render/rule-steps.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
+import { DEFAULTS } from './defaults.ts'
 
 const SCRIPTS = join(PACKAGE_ROOT, 'build/njs')
 const GENERATED = join(PACKAGE_ROOT, 'agent/test/sites/compiler/fixtures')

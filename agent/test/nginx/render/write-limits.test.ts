@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import t from 'tap'
-import { DEFAULTS } from '../../../src/nginx/render/render.ts'
 import { configuredLimits } from '../../../src/nginx/render/worker-limits.ts'
 import { writeLimitValues, writesOfWorker } from '../../../src/nginx/render/write-limits.ts'
+import { DEFAULTS } from './defaults.ts'
 
 const INCLUDED = {
   'files.conf': 'worker_rlimit_nofile 32768;',

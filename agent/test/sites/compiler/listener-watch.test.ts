@@ -3,8 +3,8 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import t, { type Test } from 'tap'
+import type { HostListener } from '../../../src/nginx/host-listeners.ts'
 import { hasOnlyOpened, ListenerWatch } from '../../../src/sites/compiler/process/listener-watch.ts'
-import type { Listener } from '../../../src/sites/compiler/site-renderer.ts'
 
 const HTTP = { address: '0.0.0.0', port: 80 }
 const HTTPS = { address: '0.0.0.0', port: 443 }
@@ -26,7 +26,7 @@ async function startMaster(t: Test) {
   return { pid: master.pid ?? 0, endWorker }
 }
 
-function watchOf(found: Listener[]) {
+function watchOf(found: HostListener[]) {
   let reads = 0
   const watch = new ListenerWatch(async () => {
     reads++

@@ -7,7 +7,7 @@ import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { RAISED_LIMITS } from '../../../src/nginx/config/raised-limits.ts'
 import { readTemplates } from '../../../src/nginx/render/gather.ts'
-import { DEFAULTS, render } from '../../../src/nginx/render/render.ts'
+import { render } from '../../../src/nginx/render/render.ts'
 import { readRuleSteps } from '../../../src/nginx/render/rule-steps.ts'
 import { ownLimits } from '../../../src/nginx/render/worker-limits.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
@@ -28,6 +28,7 @@ import { findingText } from '../../../src/sites/model/rules/findings.ts'
 import type { Site } from '../../../src/sites/model/sites/site.ts'
 import { parseSpec, planSite } from '../../../src/sites/site/changes.ts'
 import { SITE_RENDERER } from '../../../src/sites/site/render/gateway.ts'
+import { DEFAULTS } from '../../nginx/render/defaults.ts'
 
 const fields = z.record(z.string(), z.unknown())
 const fixtureSchema = z.strictObject({

@@ -13,6 +13,7 @@
  */
 
 import type { Clock } from '../../../lib/os/clock.ts'
+import { groupBy } from '../../../lib/pure/group-by.ts'
 import { type Gather, isGateway } from '../../../platform/gather/gather.ts'
 import {
   byRole,
@@ -147,10 +148,7 @@ export class Gateways {
    * For each member: `needsReload` is true if the member lacks shared memory, and `at` is the time
    * of the last check.
    */
-  readonly #memoryByMember = new Map<
-    string,
-    { readonly needsReload: boolean; readonly at: number }
-  >()
+  readonly #memoryByMember = new Map<string, { needsReload: boolean; at: number }>()
 
   constructor(options: GatewaysOptions) {
     this.#options = options
@@ -208,12 +206,8 @@ export class Gateways {
    */
   async #withoutMemory(token: string | null): Promise<MemberReport[]> {
     const { id, members, links } = this.#options.node.status()
-    const ownReport = () => ({
-      ...this.#nameAndGroups(id),
-      rules: this.local.report(),
-      failure: '',
-    })
-    if (this.#options.gather.roleOf(id) === 'edge') return [ownReport()]
+    const own = { ...this.#nameAndGroups(id), rules: this.local.report(), failure: '' }
+    if (this.#options.gather.roleOf(id) === 'edge') return [own]
 
     for (const name of this.#memoryByMember.keys()) {
       if (!members.some(member => member.id === name)) this.#memoryByMember.delete(name)
@@ -221,7 +215,7 @@ export class Gateways {
 
     const listed = members.filter(member => this.#isListed(member))
     const results = listed.map(async member => {
-      if (member.id === id) return ownReport()
+      if (member.id === id) return own
       const link = links.find(({ peer }) => peer === member.id)
       const result = await this.#reportIfWithoutMemory(member.id, link?.lastError ?? null, token)
       return result === null ? [] : { ...this.#nameAndGroups(member.id), ...result }
@@ -281,15 +275,11 @@ export class Gateways {
    * the same groups share one element of the result.
    */
   #splitByGroups(names: readonly string[], result: ReportOrFailure): EdgeReport[] {
-    const byGroups = new Map<string, ReportOrFailure & { nodes: string[] }>()
-    for (const name of names) {
-      const { node, ...membership } = this.#nameAndGroups(name)
-      const key = membership.groups?.join() ?? ''
-      const element = byGroups.get(key) ?? { nodes: [], ...membership, ...result }
-      byGroups.set(key, element)
-      element.nodes.push(node)
-    }
-    return [...byGroups.values()]
+    const byGroups = groupBy(names, name => this.#options.groupsOf(name).join())
+    return Array.from(byGroups.values(), nodes => {
+      const { node: _, ...membership } = this.#nameAndGroups(nodes[0] ?? '')
+      return { nodes, ...membership, ...result }
+    })
   }
 
   /**

@@ -10,32 +10,16 @@ import { hasProblem } from '../../model/gateways/state.ts'
 
 export function addRuleMetrics(metrics: Metrics, report: GatewayReport): void {
   const { state, latest, inForce, compiled, written, hasMemory, reload, compiler, waiting } = report
-  metrics.states(
-    {
-      name: 'rules_state',
-      help: '1 for the state of the rules on this gateway.',
-      labels: ['state'],
-    },
-    RULES_STATES,
-    state,
-  )
-  metrics.gauge(
-    'rules_latest_index',
-    'Log index of the newest rules that this agent knows.',
-    latest,
-  )
-  metrics.gauge('rules_in_force_index', 'Log index of the rules that visitors meet.', inForce)
-  metrics.gauge(
-    'rules_compiled_index',
-    'Log index of the compiled files that nginx runs.',
-    compiled,
-  )
-  metrics.gauge(
-    'rules_written_index',
-    'Log index of the files for the next start of nginx.',
-    written,
-  )
-
+  const help = '1 for the state of the rules on this gateway.'
+  metrics.states({ name: 'rules_state', help, labels: ['state'] }, RULES_STATES, state)
+  const indexes = [
+    ['latest', 'the newest rules that this agent knows', latest],
+    ['in_force', 'the rules that visitors meet', inForce],
+    ['compiled', 'the compiled files that nginx runs', compiled],
+    ['written', 'the files for the next start of nginx', written],
+  ] as const
+  for (const [name, what, index] of indexes)
+    metrics.gauge(`rules_${name}_index`, `Log index of ${what}.`, index)
   // Each of these gauges is 1 or 0.
   const flags = [
     ['shared_memory', '1 if changes reach this nginx without a reload.', hasMemory],

@@ -168,9 +168,8 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
     ],
     async handle({ gateways }, request) {
       const { api, head, target } = request
-      const [node = api.node.status().id, indexText] = ['node', 'index'].map(name =>
-        target.query.get(name),
-      )
+      const node = target.query.get('node') ?? api.node.status().id
+      const indexText = target.query.get('index')
       if (indexText && !(/^\d+$/.test(indexText) && Number.isSafeInteger(Number(indexText))))
         return refuse(400, 'BAD_QUERY', 'index must be a whole number, 0 or more')
       const index = indexText ? Number(indexText) : await newestIndex(gateways, request)

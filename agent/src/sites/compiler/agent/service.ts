@@ -17,6 +17,7 @@
 
 import { hash, randomUUID } from 'node:crypto'
 import type { Clock } from '../../../lib/os/clock.ts'
+import { namesText } from '../../../lib/pure/format.ts'
 import type { NodeApi, NodeStatus } from '../../../store/api/node-api.ts'
 import {
   CONDITION_LIMITS,
@@ -496,13 +497,9 @@ export class CompilerService {
 }
 
 function poolsFrozen(pools: readonly string[]): Condition {
-  const names = pools.slice(0, CONDITION_LIMITS.subjects).join(', ')
-  const rest = pools.length > CONDITION_LIMITS.subjects ? ' and more pools' : ''
-  return condition(
-    'pools-frozen',
-    `sites keep the former backends of ${names}${rest} until nginx is reloaded, even drained and unhealthy ones`,
-    pools,
-  )
+  const names = namesText(pools, 0, CONDITION_LIMITS.subjects)
+  const message = `sites keep the former backends of ${names} until nginx is reloaded, even drained and unhealthy ones`
+  return condition('pools-frozen', message, pools)
 }
 
 function siteFieldsOf(report: Report | null): Pick<GatewayRules, 'reloaded' | 'siteProblems'> {

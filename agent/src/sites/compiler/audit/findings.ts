@@ -1,5 +1,5 @@
 import { HostNginx } from '../../../nginx/config/host-nginx.ts'
-import { FINDINGS_MAX, type Finding, findingText } from '../../model/rules/findings.ts'
+import { distinctFindings, FINDINGS_MAX, type Finding } from '../../model/rules/findings.ts'
 import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
 import { placementFindings } from './placement.ts'
 import { trafficFindings } from './traffic.ts'
@@ -16,6 +16,5 @@ export function findingsOf(
     ...placementFindings(nginx, kinds),
     ...trafficFindings(nginx),
   ]
-  // Several servers may include one file.
-  return [...new Map(all.map(each => [findingText(each), each])).values()].slice(0, FINDINGS_MAX)
+  return distinctFindings(all).slice(0, FINDINGS_MAX)
 }

@@ -24,6 +24,7 @@ import {
   when,
 } from '../output/directives.ts'
 import { print } from '../output/print.ts'
+import { alternations } from '../output/tables.ts'
 import { verbatim } from '../output/values.ts'
 
 /** traffic.conf includes it. */
@@ -149,11 +150,6 @@ function serversWithOwnLogs({ http, servers }: HostNginx): string[] {
 
 /** A `map` has no room for long names, but for expressions. */
 function expressionsOf(keys: readonly string[]): string[] {
-  const lists: string[] = []
-  for (const key of keys.map(each => each.replace(/[^\w:-]/g, '\\$&'))) {
-    const last = lists.at(-1)
-    if (last === undefined || last.length + key.length > EXPRESSION_CHARS_MAX) lists.push(key)
-    else lists[lists.length - 1] = `${last}|${key}`
-  }
-  return lists.map(list => `~^(?:${list})$`)
+  const escaped = keys.map(each => each.replace(/[^\w:-]/g, '\\$&'))
+  return alternations(escaped, EXPRESSION_CHARS_MAX).map(list => `~^(?:${list})$`)
 }

@@ -1,8 +1,9 @@
 /** What sites must know of the operator's own configuration: its sockets, its names, and what `http {}` hands down. Pure. */
 
+import { groupBy } from '../../../lib/pure/group-by.ts'
 import type { HostNginx } from '../../../nginx/config/host-nginx.ts'
 import { snippetOf } from '../../../nginx/config/includes.ts'
-import type { Listen } from '../../../nginx/config/listen.ts'
+import { type Listen, socketKey } from '../../../nginx/config/listen.ts'
 import { expandName, type ServerName } from '../../../nginx/config/server-name.ts'
 import {
   childrenOf,
@@ -93,13 +94,10 @@ export class Neighbours {
   /** By name in lower case. Only lines without variables: the operator may delete one, and nginx would no longer start. */
   get plainHeaders(): Map<string, Statements> {
     const plain = named(this.http, 'add_header').filter(({ args }) => !`${args}`.includes('$'))
-    const lines = new Map<string, Statements>()
-    for (const { args } of plain) {
-      const name = args[0]?.toLowerCase() ?? ''
-      const line = directive('add_header', ...args.map(unescaped).map(verbatim))
-      lines.set(name, [...(lines.get(name) ?? []), line])
-    }
-    return lines
+    const lineOf = ({ args }: Directive) =>
+      directive('add_header', ...args.map(unescaped).map(verbatim))
+    const byName = groupBy(plain, ({ args }) => args[0]?.toLowerCase() ?? '')
+    return new Map([...byName].map(([name, lines]) => [name, lines.map(lineOf)]))
   }
 
   /** By extension, the media types of `http {}`. */
@@ -150,10 +148,7 @@ export class Neighbours {
     const [only, second] = shared
     if (only === undefined || second !== undefined || !only.isTls) return []
     const server = this.#nginx.expanded.servers.find(({ listens }) =>
-      listens.some(
-        ({ address, port, transport }) =>
-          address === only.address && port === only.port && transport === only.transport,
-      ),
+      listens.some(listen => socketKey(listen) === socketKey(only)),
     )
     const [line] = named([...(server?.block ?? []), ...this.http], 'ssl_verify_client')
     if (line === undefined || line.args[0] === 'off') return []

@@ -10,26 +10,21 @@ import { childrenOf, type Directive, flatten, named } from '../../../nginx/confi
 /** As JSON. A report of the compiler has other things too. */
 const BYTES_MAX = 512 * 1024
 
-export interface OwnLocation {
+const ownLocation = z.object({
   /** the arguments of `location` */
-  readonly words: readonly string[]
+  words: z.array(z.string()).readonly(),
   /** `file:line` */
-  readonly place: string
-  /** value of `$raft_pool`; null: it uses no pool */
-  readonly pool: string | null
-  /** It has lines that may send the request elsewhere. */
-  readonly isIntricate: boolean
-  /** Those directly inside it. */
-  readonly locations?: readonly OwnLocation[] | undefined
-}
-
-const ownLocation: z.ZodType<OwnLocation> = z.object({
-  words: z.array(z.string()),
   place: z.string(),
+  /** value of `$raft_pool`; null: it uses no pool */
   pool: z.string().nullable(),
+  /** It has lines that may send the request elsewhere. */
   isIntricate: z.boolean(),
-  locations: z.lazy(() => z.array(ownLocation)).optional(),
+  /** Those directly inside it. */
+  get locations() {
+    return z.array(ownLocation).optional()
+  },
 })
+export type OwnLocation = z.infer<typeof ownLocation>
 
 export const ownServer = z.object({
   /** `file:line` */

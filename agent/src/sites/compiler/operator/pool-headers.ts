@@ -3,6 +3,7 @@
  * pool.conf includes. No variable names a location, so a header gets one value for each server. Pure.
  */
 
+import { groupBy } from '../../../lib/pure/group-by.ts'
 import { serverKeys } from '../../../nginx/config/server.ts'
 import {
   type Directive,
@@ -41,7 +42,8 @@ export function hiddenHeaders(all: readonly PoolLocation[]): HiddenHeaders {
   const lines = locations.flatMap(({ blocks }) => hiddenLines(blocks))
   const names = [...new Set(lines.map(nameOf))].filter(name => !SETTLED.test(name)).sort()
   if (names.length === 0) return { headers: undefined, lost: [] }
-  const servers = [...groupedByServer(locations)]
+  const keyed = locations.flatMap(each => serverKeys(each.server).map(key => ({ ...each, key })))
+  const servers = [...groupBy(keyed, ({ key }) => key)]
   const declared = declarableVariables(locations[0]?.blocks.at(-1)?.block ?? [])
   const lost = new Map<Directive, boolean>()
   const values: Record<string, Record<string, string | null>> = {}
@@ -103,17 +105,6 @@ function sourceOf(blocks: readonly Directive[], name: string): Source {
 
 export function hiddenLines(blocks: readonly Directive[]): Directive[] {
   return inherited(blocks.slice(1), 'proxy_set_header').filter(line => !isOurs(line))
-}
-
-/** By `$server_name:$server_port`. */
-function groupedByServer(locations: readonly PoolLocation[]): Map<string, PoolLocation[]> {
-  const groups = new Map<string, PoolLocation[]>()
-  for (const location of locations) {
-    for (const key of serverKeys(location.server)) {
-      groups.set(key, [...(groups.get(key) ?? []), location])
-    }
-  }
-  return groups
 }
 
 /** The operator's variables that a generation can declare without replacing their definitions. */

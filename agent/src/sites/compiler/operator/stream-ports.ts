@@ -1,10 +1,12 @@
 /** Whether a gateway can open a port for a TCP or UDP site. The renderer asks that, and the leader before it stores a site. Pure. */
+
 import { isIPv6 } from 'node:net'
 import { z } from 'zod'
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../nginx/config/listen.ts'
+import { type HostListener, isWildcard } from '../../../nginx/host-listeners.ts'
 import { STREAM_BLOCK_LINE, STREAM_SITES_LINE } from '../../../nginx/stream-line.ts'
 import { portText, type StreamPort } from '../../model/sites/streams.ts'
-import type { Gateway, HostFacts, Listener } from '../site-renderer.ts'
+import type { Gateway, HostFacts } from '../site-renderer.ts'
 
 export type PortFacts = Pick<Gateway, 'settings' | 'neighbours'> & {
   readonly host: Pick<HostFacts, 'listeners' | 'agentPorts' | 'streamModule'>
@@ -53,13 +55,8 @@ export function streamChancesOf(
     }),
   )
   const obstacle = moduleFault(facts) ?? (mayGetLine(facts) ? null : lineFault(facts))
-  return {
-    obstacle,
-    taken,
-    address: settings.address,
-    network,
-    addresses: addresses.slice(0, ADDRESSES_MAX),
-  }
+  const { address } = settings
+  return { obstacle, taken, address, network, addresses: addresses.slice(0, ADDRESSES_MAX) }
 }
 
 export function moduleFault({ neighbours, host }: PortFacts): string | null {
@@ -102,13 +99,10 @@ export function portFault(wanted: StreamPort, facts: PortFacts): string | null {
     each => !each.isOfNginx && isInTheWay(each) && !servesBeside(each, onPort, settings.address),
   )
   if (stranger === undefined) return null
-  const isOnOneAddress = settings.address === null && !isAny(stranger.address)
-  return isOnOneAddress
-    ? usedBy(
-        `another program, at ${stranger.address}`,
-        `stop it, set sites.address, or ${OTHER_PORT}`,
-      )
-    : usedBy('another program', `stop it, or ${OTHER_PORT}`)
+  const isOnOneAddress = settings.address === null && !isWildcard(stranger.address)
+  if (!isOnOneAddress) return usedBy('another program', `stop it, or ${OTHER_PORT}`)
+  const remedy = `stop it, set sites.address, or ${OTHER_PORT}`
+  return usedBy(`another program, at ${stranger.address}`, remedy)
 }
 
 /**
@@ -117,8 +111,8 @@ export function portFault(wanted: StreamPort, facts: PortFacts): string | null {
  * @param own null: all addresses
  */
 function servesBeside(
-  stranger: Listener,
-  onPort: readonly Listener[],
+  stranger: HostListener,
+  onPort: readonly HostListener[],
   own: string | null,
 ): boolean {
   const address = normalAddress(own ?? (isIPv6(stranger.address) ? ANY_IPV6 : ANY_IPV4))
@@ -131,9 +125,7 @@ export function overlap(own: string | null, other: string | null): boolean {
   if (own === null || other === null || other === ANY_IPV6) return true
   const address = normalAddress(own)
   const isSameFamily = isIPv6(address) === isIPv6(other)
-  return address === normalAddress(other) || (isSameFamily && (isAny(address) || isAny(other)))
-}
-
-function isAny(address: string): boolean {
-  return address === ANY_IPV4 || address === ANY_IPV6
+  return (
+    address === normalAddress(other) || (isSameFamily && (isWildcard(address) || isWildcard(other)))
+  )
 }

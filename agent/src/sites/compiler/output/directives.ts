@@ -169,3 +169,11 @@ function wordsOf(match: LocationMatch): string[] {
   if ('regex' in match) return [match.ignoreCase ? '~*' : '~', match.regex]
   return ['prefix' in match ? match.prefix : match.named]
 }
+
+/** An `if` block that ends the request with this status. */
+export function returnIf<const List extends Arguments>(
+  status: number,
+  ...condition: CheckedList<List>
+): Directive {
+  return build('if', condition, [directive('return', status)])
+}

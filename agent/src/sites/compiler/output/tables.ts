@@ -179,3 +179,19 @@ function murmur2(salt: string, key: Buffer): number {
   hash = Math.imul(hash ^ (hash >>> 13), MIX)
   return (hash ^ (hash >>> 15)) >>> 0
 }
+
+/** Joins regular expressions by `|` into as few as have at most about `charsMax` characters each. */
+export function alternations(expressions: Iterable<string>, charsMax: number): string[] {
+  const lists: string[] = []
+  for (const expression of expressions) {
+    const last = lists.at(-1)
+    if (last === undefined || last.length + expression.length > charsMax) lists.push(expression)
+    else lists[lists.length - 1] = `${last}|${expression}`
+  }
+  return lists
+}
+
+/** nginx ignores the case of ASCII letters only. */
+export function asciiLowerCase(text: string): string {
+  return text.replace(/[A-Z]+/g, letters => letters.toLowerCase())
+}

@@ -210,15 +210,8 @@ export class Builder {
       [...files].every(([name, text]) => name === MAIN || activeFiles.get(name) === text)
     if (!isSame) {
       const bytes = [...files.values()].reduce((sum, text) => sum + text.length, 0)
-      const description = {
-        ...rendered,
-        index,
-        surroundings,
-        part: partDescription,
-        sites,
-        hasResizedCounters,
-        bytes,
-      }
+      const origin = { index, surroundings, part: partDescription, sites }
+      const description = { ...rendered, ...origin, hasResizedCounters, bytes }
       if (gateway !== null) files.set(PRINTED_SITES, printed)
       await this.#install({ description, files, partFiles, gateway, slots })
     }

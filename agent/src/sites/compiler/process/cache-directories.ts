@@ -1,8 +1,10 @@
 /** nginx creates the directory of a cache, and never deletes it. */
+
 import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { chmodSync, mkdirSync, readdirSync, renameSync } from 'node:fs'
+import { chmodSync, mkdirSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
+import { namesInFolder } from '../../../lib/os/quiet-reads.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import type { Generation } from './generations.ts'
 
@@ -33,7 +35,7 @@ export class CacheDirectories {
   prune(generations: readonly Generation[]): void {
     if (this.#isDeleting || generations.length === 0) return
     const used = new Set(generations.flatMap(({ sites }) => sites?.caches ?? []))
-    const names = parsedOrNull(() => readdirSync(this.#directory)) ?? []
+    const names = namesInFolder(this.#directory)
     for (const name of names.filter(each => each.startsWith(CACHE_PREFIX) && !used.has(each)))
       this.#setAside(name)
     const unused = names.find(name => name.startsWith(UNUSED_PREFIX))

@@ -19,7 +19,9 @@
  * nothing yet empties the files; a reload that nobody has asked for puts somebody's unfinished edit into effect.
  */
 
+import { SystemClock } from '../../../lib/os/clock.ts'
 import { codeOf } from '../../../lib/os/files.ts'
+import { WakeableTimer } from '../../../lib/os/wakeable-timer.ts'
 import { Allowance } from '../../../lib/pure/allowance.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { NginxControl } from '../../../nginx/nginx-control.ts'
@@ -118,34 +120,40 @@ export class Compiler {
   /** Whether the reload that is due may cost the connections of old workers. */
   #isNeeded = false
   #logged = ''
-  #wake: (() => void) | null = null
-  #isWoken = false
+  readonly #rest = new WakeableTimer(new SystemClock())
 
   constructor(options: CompilerOptions) {
     const { paths, agentSocket, kinds, onCrashPoint, log } = options
     const rules = new RuleFiles(kinds)
-    const control = new NginxControl(paths)
-    const configuration = new Configuration(paths)
-    const generations = new Generations(paths, onCrashPoint)
-    const directory = paths.workDirectory
     this.#options = options
-    this.#control = control
-    this.#configuration = configuration
-    this.#generations = generations
-    const routes = new PoolRoutes(() => rules.rowsOf('pool'))
-    const backendReloads = new BackendReloads(routes)
-    this.#routes = routes
-    this.#backendReloads = backendReloads
-    const parts = { ...options, rules, routes, backendReloads, generations, configuration }
-    this.#sites = new SiteBuilder(parts)
+    this.#control = new NginxControl(paths)
+    this.#configuration = new Configuration(paths)
+    this.#generations = new Generations(paths, onCrashPoint)
+    this.#routes = new PoolRoutes(() => rules.rowsOf('pool'))
+    this.#backendReloads = new BackendReloads(this.#routes)
+    const parts = {
+      ...options,
+      rules,
+      generations: this.#generations,
+      configuration: this.#configuration,
+    }
+    this.#sites = new SiteBuilder({
+      ...parts,
+      routes: this.#routes,
+      backendReloads: this.#backendReloads,
+    })
     this.#builder = new Builder({ ...parts, sites: this.#sites })
-    this.#nginx = new RunningNginx({ control, configuration, generations, directory })
-    this.#reloader = new Reloader(paths, control)
+    this.#nginx = new RunningNginx({
+      ...parts,
+      control: this.#control,
+      directory: paths.workDirectory,
+    })
+    this.#reloader = new Reloader(paths, this.#control)
     this.#logs = new LogKeeper(options)
     const onNews = (what: 'changed' | 'other' | 'gone'): void => {
       if (what === 'changed') this.#dirtyAt ??= performance.now()
       if (what === 'gone') this.#isFlushDue = true
-      this.#wakeUp()
+      this.#rest.wake()
     }
     this.#agent = new AgentLink({ socket: compilerSocketPath(agentSocket), rules, onNews, log })
   }
@@ -154,7 +162,7 @@ export class Compiler {
   async run(signal: AbortSignal): Promise<void> {
     this.#generations.open()
     this.#reloader.cleanUp()
-    signal.addEventListener('abort', () => this.#wakeUp())
+    signal.addEventListener('abort', () => this.#rest.wake())
     const following = this.#agent.follow(signal)
     // A step may take seconds, in which a busy nginx would fill the log.
     const limiting = setInterval(
@@ -168,7 +176,8 @@ export class Compiler {
         ? performance.now() + LOOK_AGAIN_MS
         : await this.#step().catch(error => this.#survive(error))
       this.#report()
-      await this.#rest(Math.min(LOOK_MS, Math.max(REST_MS_MIN, at - performance.now())))
+      const maxMs = Math.min(LOOK_MS, Math.max(REST_MS_MIN, at - performance.now()))
+      await this.#rest.pause({ minMs: 0, maxMs })
     }
     clearInterval(limiting)
     await following
@@ -226,11 +235,12 @@ export class Compiler {
   #lookAtBackends(): void {
     if (this.#agent.known === null) return
     const { generation, lingering } = this.#nginx
+    const isMemoryShort = () => this.#surplus(0.5) !== null
     const given = {
       ...this.#agent.settings,
       hasLiveWay: this.#hasLiveWay(),
       lingering,
-      isMemoryShort: () => this.#surplus(0.5) !== null,
+      isMemoryShort,
     }
     const outdated = this.#routes.outdated(generation?.sites?.plainPools)
     this.#backendReloads.update(outdated, given, performance.now())
@@ -261,11 +271,9 @@ export class Compiler {
   #compileAt(): number {
     const { at, failure } = this.#build
     if (this.#agent.known === null) return NEVER
-    if (this.#dirtyAt === null) {
-      return failure || this.#built?.omissions
-        ? Math.max(at + RETRY_MS, this.#budget.freeAt)
-        : NEVER
-    }
+    const mayRetry = failure || this.#built?.omissions
+    if (this.#dirtyAt === null)
+      return mayRetry ? Math.max(at + RETRY_MS, this.#budget.freeAt) : NEVER
     if (this.#isFlushDue) return 0
     if (failure !== '') return Math.max(at + ONLY_WAY_GAP_MS, this.#budget.freeAt)
     if (this.#build.sites !== this.#sites.changes || this.#hasNewBackends())
@@ -343,12 +351,8 @@ export class Compiler {
   #surplus(share = 1): Surplus | null {
     const { masterPid } = this.#nginx
     if (masterPid === null) return null
-    return this.#oldWorkers.surplus(
-      masterPid,
-      this.#agent.settings.oldWorkersMb,
-      performance.now(),
-      share,
-    )
+    const { oldWorkersMb } = this.#agent.settings
+    return this.#oldWorkers.surplus(masterPid, oldWorkersMb, performance.now(), share)
   }
 
   #retire(master: number, surplus: Surplus): void {
@@ -528,21 +532,6 @@ export class Compiler {
     this.#logged = problem
     if (problem === '') this.#options.log('the earlier problem is resolved')
     else this.#options.log(problem, 'warning')
-  }
-
-  #wakeUp(): void {
-    this.#isWoken = true
-    this.#wake?.()
-  }
-
-  async #rest(ms: number): Promise<void> {
-    if (!this.#isWoken) {
-      await new Promise<void>(resolve => {
-        const timer = setTimeout(resolve, ms)
-        this.#wake = () => resolve(clearTimeout(timer))
-      })
-    }
-    this.#isWoken = false
   }
 }
 

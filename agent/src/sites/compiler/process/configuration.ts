@@ -1,9 +1,10 @@
 /** The operator's configuration of nginx as it is on disk. `nginx -T` runs again only after one of its files has changed. */
 
 import { createHash } from 'node:crypto'
-import { lstatSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
+import { lstatSync, mkdirSync, statSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { namesInFolder } from '../../../lib/os/quiet-reads.ts'
 import { filesOfDump } from '../../../nginx/config/dump.ts'
 import { HostNginx } from '../../../nginx/config/host-nginx.ts'
 import { flatten, named, parseDirectives } from '../../../nginx/config/syntax.ts'
@@ -225,9 +226,5 @@ function timesOf(path: string): number[] {
 }
 
 function namesIn(folder: string): string[] {
-  try {
-    return readdirSync(folder).filter(name => !name.startsWith('.'))
-  } catch {
-    return []
-  }
+  return namesInFolder(folder).filter(name => !name.startsWith('.'))
 }

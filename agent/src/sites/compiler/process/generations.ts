@@ -18,15 +18,13 @@
 
 import { linkSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { LinkedDirectories, writeDurable } from '../../../nginx/linked-directories.ts'
 import type { LinkPaths } from '../../../nginx/mirrored-test.ts'
 import { bootId, uptimeMs } from '../../../nginx/nginx-processes.ts'
-import type { SiteLog } from '../../../nginx/site-logs.ts'
-import type { SiteProblem } from '../../../types/gateways/rules-status.ts'
-import type { SiteBudget } from '../../model/gateways/capacity.ts'
-import type { PoolUse, Surroundings } from '../../model/rules/compiled.ts'
-import type { ProbeSocket } from '../site-probe.ts'
-import type { BoundAddress, SiteForms } from '../site-renderer.ts'
+import type { Surroundings } from '../../model/rules/compiled.ts'
+import type { RenderedRules } from '../rules/rule-files.ts'
+import type { RenderedSites, SiteForms } from '../site-renderer.ts'
 
 /** Steps after which a crash must do no harm. Tests end the process there. */
 export const CRASH_POINTS = ['writing', 'written', 'checked', 'linked', 'reloading'] as const
@@ -44,33 +42,24 @@ export interface Part {
   readonly folders?: Readonly<Record<string, string>>
 }
 
+type AlwaysStored = 'names' | 'sockets' | 'poolUses' | 'problems'
+type LaterStored = 'secureStreams' | 'probeSockets' | 'logs' | 'budget' | 'caches'
+
 /** See `RenderedSites`. A generation on disk may lack the optional fields, and nginx may still run it. */
-export interface SitesPart extends Partial<SiteForms> {
+export interface SitesPart
+  extends Pick<RenderedSites, AlwaysStored>,
+    Partial<Pick<RenderedSites, keyof SiteForms | LaterStored>> {
   /** Changes with the text of the sites, unless only pools or forms have changed it. Empty: there is none. */
   readonly key: string
   /** Digest of the text with open slots. */
   readonly textKey?: string
-  readonly names: readonly (readonly string[])[]
-  readonly secureStreams?: readonly string[]
-  readonly sockets: readonly BoundAddress[]
-  readonly probeSockets?: readonly ProbeSocket[]
-  readonly poolUses: readonly PoolUse[]
-  readonly problems: readonly SiteProblem[]
   /** names of its `WorkerFiles` */
   readonly files: readonly string[]
-  readonly logs?: readonly SiteLog[]
-  readonly budget?: SiteBudget
-  readonly caches?: readonly string[]
 }
 
-/** `id`, `testKey`, `reloadKey`, `cachedMarkers` and `servers` are those of `RenderedRules`. */
-export interface Description {
-  readonly id: string
+/** What a generation was made from. */
+export interface Description extends Omit<RenderedRules, 'files' | 'slots' | 'grpcServers'> {
   readonly index: number
-  readonly testKey: string
-  readonly reloadKey?: string
-  readonly cachedMarkers?: string
-  readonly servers: readonly string[]
   readonly grpcServers?: readonly string[]
   readonly surroundings: Surroundings
   readonly part: Part
@@ -128,19 +117,12 @@ export class Generations {
   constructor(paths: LinkPaths, onCrashPoint: (point: CrashPoint) => void) {
     this.#link = join(dirname(paths.mainFile), paths.linkName)
     this.#onCrashPoint = onCrashPoint
-    const parent = join(paths.workDirectory, 'generations')
-    const link = this.#link
-    this.#directories = new LinkedDirectories({ parent, link, names: NAME, mode: 0o700 })
     this.#current = join(paths.workDirectory, 'current')
-    const shared = (name: string) =>
-      new LinkedDirectories({
-        parent: join(paths.workDirectory, name),
-        link: this.#current,
-        names: PART_KEY,
-        mode: 0o700,
-      })
-    this.#parts = shared('parts')
-    this.#folders = shared('folders')
+    const directories = (name: string, link: string, names: RegExp) =>
+      new LinkedDirectories({ parent: join(paths.workDirectory, name), link, names, mode: 0o700 })
+    this.#directories = directories('generations', this.#link, NAME)
+    this.#parts = directories('parts', this.#current, PART_KEY)
+    this.#folders = directories('folders', this.#current, PART_KEY)
   }
 
   /** Reads what is on disk, and removes what a crash has left. @throws Error if something else has the link's name */
@@ -197,12 +179,7 @@ export class Generations {
     })
   }
 
-  #linkFolder(
-    part: string,
-    folder: string,
-    digest: string,
-    files: readonly [string, string][],
-  ): void {
+  #linkFolder(part: string, folder: string, digest: string, files: [string, string][]): void {
     const link = `certificates/${folder}`
     if (!this.#folders.has(digest)) {
       this.#folders.write(digest, staged => {
@@ -216,11 +193,8 @@ export class Generations {
 
   /** Reads a file of the active generation; null: it has none of that name. */
   activeText(file: string): string | null {
-    try {
-      return this.active && readFileSync(join(this.pathOf(this.active.name), file), 'utf8')
-    } catch {
-      return null
-    }
+    const { active } = this
+    return active && parsedOrNull(() => readFileSync(join(this.pathOf(active.name), file), 'utf8'))
   }
 
   /** Writes a whole generation or nothing, and returns its name. Files that `active` has are hard links. */

@@ -7,9 +7,9 @@ import { freeSpace } from '../../../lib/os/files.ts'
 import { reservedBytes } from '../../../lib/pure/disk-reserve.ts'
 import type { HostNginx } from '../../../nginx/config/host-nginx.ts'
 import { RAISED_COMMENT, UNSET_LIMITS } from '../../../nginx/config/raised-limits.ts'
-import { childrenOf, type Directive, named, unescaped } from '../../../nginx/config/syntax.ts'
+import { argumentOf, childrenOf, type Directive, named } from '../../../nginx/config/syntax.ts'
 import { fileLimitsOf, openFilesMaxOf } from '../../../nginx/file-limits.ts'
-import { runNginx } from '../../../nginx/nginx-binary.ts'
+import { buildOption, prefixOf, runNginx } from '../../../nginx/nginx-binary.ts'
 import type { HostCapacity } from '../../model/gateways/capacity.ts'
 import { MIB } from '../../model/sites/sizes.ts'
 
@@ -51,9 +51,8 @@ export function temporaryDirectory(
   const own = argumentOf(named(main, 'http').flatMap(childrenOf), 'client_body_temp_path')
   if (own !== undefined && isAbsolute(own)) return own
   const build = runNginx(binary, ['-V']).text
-  const built = (option: string) => new RegExp(`--${option}=(\\S+)`).exec(build)?.[1]
-  const path = own ?? built('http-client-body-temp-path') ?? NGINX_DEFAULTS.bodies
-  return resolve(prefix ?? built('prefix') ?? '/usr/local/nginx', path)
+  const path = own ?? buildOption(build, 'http-client-body-temp-path') ?? NGINX_DEFAULTS.bodies
+  return resolve(prefix ?? prefixOf(binary), path)
 }
 
 /** Without what the store keeps in reserve. The directory need not exist yet. */
@@ -61,8 +60,4 @@ export async function freeMbIn(directory: string): Promise<number> {
   if (!existsSync(directory)) return freeMbIn(dirname(directory))
   const { free, whole } = await freeSpace(directory)
   return Math.max(0, Math.floor((free - reservedBytes(whole)) / MIB))
-}
-
-function argumentOf(directives: readonly Directive[], name: string): string | undefined {
-  return named(directives, name)[0]?.args.map(unescaped)[0]
 }

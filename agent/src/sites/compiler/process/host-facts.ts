@@ -1,9 +1,10 @@
 /** What the compiler finds out about its host for sites. */
 
-import { existsSync, readFileSync, readlinkSync, realpathSync } from 'node:fs'
+import { existsSync, readlinkSync, realpathSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { basename, dirname, join } from 'node:path'
+import { readOrEmpty } from '../../../lib/os/quiet-reads.ts'
 import { bracketed } from '../../../lib/os/sockets.ts'
 import { ROOT_FILES } from '../../../lib/os/trusted-roots.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
@@ -11,15 +12,18 @@ import { bootId } from '../../../nginx/nginx-processes.ts'
 import type { Config } from '../../../platform/settings/config.ts'
 import type { HostFacts, HostQuestions } from '../site-renderer.ts'
 
+/** The facts that depend on the installed or the running nginx. */
+export type NginxFacts = Pick<
+  HostFacts,
+  'http2' | 'hasHttp3' | 'listeners' | 'capacity' | 'streamModule' | 'pageKb'
+>
+
 /** @param folder of nginx's main file */
 export function hostFacts(
   { directories, hostNames, hasStreams }: HostQuestions,
   { roots }: Config['sites'],
   folder: string,
-): Omit<
-  HostFacts,
-  'listeners' | 'agentPorts' | 'http2' | 'hasHttp3' | 'capacity' | 'streamModule' | 'pageKb'
-> {
+): Omit<HostFacts, keyof NginxFacts | 'agentPorts'> {
   return {
     hasIpv6: existsSync('/proc/net/tcp6'),
     ownAddresses: hasStreams ? addressesOfHost() : [],
@@ -44,8 +48,9 @@ export function networkOfHost(): string {
 }
 
 function wordsOfLines(file: string): string[][] {
-  const text = parsedOrNull(() => readFileSync(file, 'utf8')) ?? ''
-  return text.split('\n').map(line => line.replace(/#.*/, '').trim().split(/\s+/))
+  return readOrEmpty(file)
+    .split('\n')
+    .map(line => line.replace(/#.*/, '').trim().split(/\s+/))
 }
 
 function resolvers(): string[] {
@@ -92,5 +97,5 @@ function realPath(path: string): string {
 
 /** Rendered without `traffic.directory`, the snippet has only comments. */
 function countsTraffic(snippet: string): boolean {
-  return existsSync(snippet) && /^include /m.test(readFileSync(snippet, 'utf8'))
+  return /^include /m.test(readOrEmpty(snippet))
 }

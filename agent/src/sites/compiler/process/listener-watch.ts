@@ -1,8 +1,14 @@
 /** Who listens on the host's ports. To list them, the kernel walks its whole table of connections, which takes milliseconds. */
+
 import { isDeepStrictEqual } from 'node:util'
-import { couldNginxBind, listenersAt, listenersOfHost } from '../../../nginx/host-listeners.ts'
+import {
+  type BoundAddress,
+  couldNginxBind,
+  type HostListener,
+  listenersAt,
+  listenersOfHost,
+} from '../../../nginx/host-listeners.ts'
 import { childrenOf } from '../../../nginx/nginx-processes.ts'
-import type { BoundAddress, Listener } from '../site-renderer.ts'
 
 /** An nginx that starts has its ports before it has a pid file. */
 export const STRANGER_MS = 5_000
@@ -11,7 +17,7 @@ export class ListenerWatch {
   /** The last look has given an earlier result. */
   isAssumed = false
   readonly #read: typeof listenersOfHost
-  #last: { readonly processes: string; readonly found: Listener[] } | null = null
+  #last: { readonly processes: string; readonly found: HostListener[] } | null = null
   #strangerAt: number | null = null
 
   constructor(read = listenersOfHost) {
@@ -27,7 +33,7 @@ export class ListenerWatch {
     master: number | null,
     used: readonly BoundAddress[],
     mayAssume: boolean,
-  ): Promise<Listener[]> {
+  ): Promise<HostListener[]> {
     const processes = master === null ? '' : childrenOf(master).join()
     const last = this.#last
     const isHeld = (socket: BoundAddress) =>
@@ -51,7 +57,7 @@ export class ListenerWatch {
 }
 
 /** Whether another program keeps nginx from serving on this socket. One on another address of the port may do no harm. */
-async function isTaken(socket: BoundAddress, found: readonly Listener[]): Promise<boolean> {
+async function isTaken(socket: BoundAddress, found: readonly HostListener[]): Promise<boolean> {
   const transport = socket.isUdp ? 'udp' : 'tcp'
   const others = listenersAt({ ...socket, transport }, found)
   const atSameAddress = others.filter(each => each.address === socket.address)
@@ -64,13 +70,13 @@ async function isTaken(socket: BoundAddress, found: readonly Listener[]): Promis
  * need not be rendered again.
  */
 export function hasOnlyOpened(
-  before: readonly Listener[],
-  now: readonly Listener[],
+  before: readonly HostListener[],
+  now: readonly HostListener[],
   used: readonly BoundAddress[],
 ): boolean {
-  const isIn = (all: readonly Listener[], one: Listener): boolean =>
+  const isIn = (all: readonly HostListener[], one: HostListener): boolean =>
     all.some(each => isDeepStrictEqual(each, one))
-  const isForSites = (one: Listener): boolean =>
+  const isForSites = (one: HostListener): boolean =>
     one.isOfNginx &&
     !before.some(each => isSamePort(each, one)) &&
     used.some(each => isSameSocket(each, one))

@@ -1,5 +1,6 @@
 /** The compiler's conditions, as `status` and the page show them. */
 
+import { timeText } from '../../../lib/os/clock.ts'
 import { type Condition, condition, RELOAD_MANUAL } from '../../../types/gateways/reasons.ts'
 import { COMPILED_LINK } from '../../model/rules/compiled.ts'
 import { type Decision, isNeeded, type Situation } from './reload-policy.ts'
@@ -88,10 +89,9 @@ function oldWorkers(situation: Situation): Condition {
 
 export function workersRetired(count: number, bound: string, last: Date): Condition {
   const workers = count === 1 ? '1 old worker of nginx was' : `${count} old workers of nginx were`
-  const time = `${last.toISOString().slice(0, 19)}Z`
   return condition(
     'workers-retired',
-    `${workers} retired, last at ${time}, because old workers had exceeded ${bound}. That closed their WebSockets and downloads. To keep these, raise rules.old_workers_mb, or set rules.old_workers to "wait"`,
+    `${workers} retired, last at ${timeText(last.getTime())}, because old workers had exceeded ${bound}. That closed their WebSockets and downloads. To keep these, raise rules.old_workers_mb, or set rules.old_workers to "wait"`,
   )
 }
 

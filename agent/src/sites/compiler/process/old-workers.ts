@@ -6,6 +6,7 @@
 import { availableMemoryBytes, hostMemoryBytes } from '../../../lib/os/host-memory.ts'
 import { endOldWorker, memoryOf, servingMemoryOf, timesOf } from '../../../nginx/nginx-processes.ts'
 import type { Condition } from '../../../types/gateways/reasons.ts'
+import { MIB } from '../../model/sites/sizes.ts'
 import { workersRetired } from './messages.ts'
 
 /** nginx has at most 1,024 processes, and its master needs two descriptors for each. */
@@ -16,7 +17,6 @@ export const FINISH_MS = 5_000
 export const NOTICE_MS = 3_600_000
 /** Measuring walks all pages of a process. */
 const MEASURE_MS = 10_000
-const MIB = 1024 * 1024
 /** For the system, the agent, the relay and the compiler. */
 const RESERVED_BYTES = 256 * MIB
 

@@ -1,5 +1,7 @@
 /** When nginx is reloaded. A pure function: docs/internals/compiled-rules.md has the same as a table. All times are in ms. */
+
 import type { Rate } from '../../../lib/pure/allowance.ts'
+import { type Backoff, pauseAfter } from '../../../lib/pure/backoff.ts'
 import { LINGERING_MAX } from '../../../nginx/nginx-control.ts'
 
 /** What the running generation lacks, by how much that costs until the next reload. */
@@ -77,9 +79,8 @@ const PACES: Readonly<Record<ReloadCause | 'ordered' | 'onlyWay', Pace>> = {
   ordered: { quiet: 0, longest: 0, gap: 1_000, spread: 300, lingeringMax: 16 },
 }
 
-/** After a refused reload. Doubles with each further one. */
-const RETRY_MS = 5_000
-const RETRY_MS_MAX = 300_000
+/** After a refused reload. */
+const RETRY: Backoff = { firstMs: 5_000, maxMs: 300_000 }
 
 function paceOf({ lack, isOrdered, hasLiveWay }: Situation): Pace {
   if (lack === 'sites' || (lack === 'backends' && hasLiveWay)) return PACES[lack]
@@ -106,8 +107,7 @@ export function decide(situation: Situation): Decision {
   if (!isOrdered && situation.editedFile !== null) return { kind: 'held', by: 'edit' }
   if (waitsForWorkers(situation)) return { kind: 'held', by: 'workers' }
   const settledAt = Math.min(changedAt + pace.quiet, since + pace.longest)
-  const retryMs =
-    refusals === 0 || isOrdered ? 0 : Math.min(RETRY_MS * 2 ** (refusals - 1), RETRY_MS_MAX)
+  const retryMs = isOrdered ? 0 : pauseAfter(refusals, RETRY)
   // The last reload was staggered already, so the gap after it is, too.
   const at = Math.max(
     settledAt + situation.turn * pace.spread,

@@ -3,10 +3,13 @@
  * nginx tells nobody, so this reads /proc. A wrong "verified" would let requests skip rules; a wrong "unknown" only costs
  * time, or a reload.
  */
-import { readFileSync, writeFileSync } from 'node:fs'
+
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { sendRequest } from '../../../lib/os/http-request.ts'
+import { readOrEmpty } from '../../../lib/os/quiet-reads.ts'
+import { pollUntil } from '../../../lib/os/wait.ts'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import type { NginxControl } from '../../../nginx/nginx-control.ts'
 import {
   bootId,
@@ -102,7 +105,7 @@ export class RunningNginx {
   constructor(options: RunningNginxOptions) {
     this.#options = options
     this.#file = join(options.directory, 'running.json')
-    this.#load = readLoad(this.#file)
+    this.#load = parsedOrNull(() => JSON.parse(readOrEmpty(this.#file)))
     this.#lastMeanings = this.#load?.meanings
     if (this.#load?.master?.startsWith(bootId())) this.#lastStart = this.#load.startedAt
   }
@@ -202,12 +205,8 @@ export class RunningNginx {
 
   /** Looks until workers are no longer being replaced, for a short while. */
   async lookAtRest(): Promise<void> {
-    const deadline = performance.now() + SLACK_MS
-    await this.look()
-    while (this.state === 'changing' && performance.now() < deadline) {
-      await sleep(OVERLAP_MS)
-      await this.look()
-    }
+    const hasSettled = () => this.look().then(() => this.state !== 'changing')
+    await pollUntil(hasSettled, { timeoutMs: SLACK_MS, pollMs: OVERLAP_MS })
   }
 
   /** Until now, the configuration has not included all of a generation. So what nginx has read counts as none. */
@@ -353,12 +352,4 @@ async function askForId(socketPath: string | null): Promise<string | null> {
   const request = { socketPath, path: '/compiled', timeoutMs: ASK_MS, bytesMax: 4_096 }
   const response = await sendRequest(request).catch(() => null)
   return response?.status === 200 ? (`${response.body}`.trim().split(' ')[0] ?? '') : null
-}
-
-function readLoad(file: string): Load | null {
-  try {
-    return JSON.parse(readFileSync(file, 'utf8'))
-  } catch {
-    return null
-  }
 }

@@ -48,7 +48,7 @@ import {
   SERVED_SITES,
   type SitesPart,
 } from './generations.ts'
-import { addressesOfHost, hostFacts, networkOfHost } from './host-facts.ts'
+import { addressesOfHost, hostFacts, type NginxFacts, networkOfHost } from './host-facts.ts'
 import { Http2Keeper } from './http2-keeper.ts'
 import { hasOnlyOpened, ListenerWatch } from './listener-watch.ts'
 import { WorkerFiles } from './worker-files.ts'
@@ -79,11 +79,6 @@ export interface GenerationSites {
 }
 
 const NO_SITES: GenerationSites = { part: undefined, gateway: null, printed: '', served: '[]' }
-
-type NginxFacts = Pick<
-  HostFacts,
-  'http2' | 'hasHttp3' | 'listeners' | 'capacity' | 'streamModule' | 'pageKb'
->
 
 const KIND = 'site'
 
@@ -222,10 +217,8 @@ export class SiteBuilder {
 
   #lookAtFiles(nginx: NginxFacts): void {
     const { paths, sites: settings, siteRenderer, agentPorts } = this.#options
-    const questions = siteRenderer.hostQuestions([
-      ...this.#sites.values(),
-      ...this.#earlier.values(),
-    ])
+    const versions = [...this.#sites.values(), ...this.#earlier.values()]
+    const questions = siteRenderer.hostQuestions(versions)
     const ports = new Set([settings.http, settings.https, ...questions.ports])
     this.#host = {
       ...hostFacts(questions, settings, dirname(paths.mainFile)),
@@ -311,10 +304,8 @@ export class SiteBuilder {
     this.#createLogs(rendered.logs)
     const sites = this.#printed.get(rendered) ?? printSites(rendered)
     this.#printed.set(rendered, sites)
-    return this.#withKey(
-      sites,
-      `${own} ${rendered === this.#last.rendered || [...(present ?? [])]}`,
-    )
+    const folders = rendered === this.#last.rendered || [...(present ?? [])]
+    return this.#withKey(sites, `${own} ${folders}`)
   }
 
   /**
@@ -398,16 +389,13 @@ export class SiteBuilder {
         mkdirSync(dirname(join(directory, name)), { recursive: true })
         writeFileSync(join(directory, name), text)
       }
-      const output = await testMirrored(paths, {
-        directory,
-        flag: '-t',
-        replaced: survey.quickFiles,
-      })
-      return output.ok
-        ? null
-        : refusalOf(output)
-            .replace(/^.*?\[emerg\] (?:\d+#\d+: )?| in \S+sites\.conf:\d+/g, '')
-            .trim()
+      const replaced = survey.quickFiles
+      const output = await testMirrored(paths, { directory, flag: '-t', replaced })
+      const message = refusalOf(output).replace(
+        /^.*?\[emerg\] (?:\d+#\d+: )?| in \S+sites\.conf:\d+/g,
+        '',
+      )
+      return output.ok ? null : message.trim()
     } finally {
       rmSync(directory, { recursive: true, force: true })
     }
@@ -434,11 +422,8 @@ export class SiteBuilder {
         logs: siteLogs.directory,
         visitorSocket: visitorSocketPath(this.#options.agentSocket),
       }
-      this.#renderer = {
-        from,
-        listeners,
-        render: siteRenderer.forGateway({ settings, neighbours, host, paths, isDirect }),
-      }
+      const render = siteRenderer.forGateway({ settings, neighbours, host, paths, isDirect })
+      this.#renderer = { from, listeners, render }
     }
     const earlier = new Map([...this.#earlier].filter(([, site]) => !this.#verdicts.has(site)))
     const routes = (pool: string) =>

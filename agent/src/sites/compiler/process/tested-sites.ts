@@ -44,11 +44,8 @@ export class TestedSites {
     const due = servers.filter((_, at) => at < ALWAYS_TESTED || !this.#passed.has(keys[at] ?? ''))
     try {
       const isWhole = gateway === null || due.length === servers.length
-      const output = await run(
-        isWhole
-          ? directory
-          : this.#copy(directory, gatewayText({ ...gateway, servers: due }, slots)),
-      )
+      const abridged = isWhole ? null : gatewayText({ ...gateway, servers: due }, slots)
+      const output = await run(abridged === null ? directory : this.#copy(directory, abridged))
       if (output.ok) this.#passed = new Set(keys)
       return { ...output, stderr: output.stderr.replaceAll(this.#scratch, directory) }
     } finally {

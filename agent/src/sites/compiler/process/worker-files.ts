@@ -2,19 +2,12 @@
  * Files that nginx's workers read, such as password files. The workers' user may be any, so the files are readable for all,
  * in a folder whose name only the generations tell: `<directory>/for-workers/<random>/`.
  */
+
 import { randomBytes } from 'node:crypto'
-import {
-  chmodSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  renameSync,
-  rmSync,
-  statSync,
-} from 'node:fs'
+import { chmodSync, existsSync, mkdirSync, renameSync, rmSync, statSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { syncDirectorySync } from '../../../lib/os/files.ts'
-import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
+import { namesInFolder } from '../../../lib/os/quiet-reads.ts'
 import { writeDurable } from '../../../nginx/linked-directories.ts'
 
 /** Others can pass through, but cannot list it. */
@@ -26,7 +19,7 @@ export class WorkerFiles {
 
   constructor(directory: string) {
     const parent = join(directory, 'for-workers')
-    const name = namesIn(parent).find(each => /^[0-9a-f]{32}$/.test(each))
+    const name = namesInFolder(parent).find(each => /^[0-9a-f]{32}$/.test(each))
     this.#directory = directory
     this.folder = join(parent, name ?? randomBytes(16).toString('hex'))
   }
@@ -46,10 +39,7 @@ export class WorkerFiles {
   }
 
   keepOnly(names: ReadonlySet<string>): void {
-    for (const name of namesIn(this.folder)) if (!names.has(name)) rmSync(join(this.folder, name))
+    for (const name of namesInFolder(this.folder))
+      if (!names.has(name)) rmSync(join(this.folder, name))
   }
-}
-
-function namesIn(folder: string): string[] {
-  return parsedOrNull(() => readdirSync(folder)) ?? []
 }

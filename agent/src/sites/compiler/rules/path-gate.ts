@@ -1,5 +1,5 @@
 /** One regular expression that spares most requests all lookups of their path. */
-import { literal } from '../output/tables.ts'
+import { asciiLowerCase, literal } from '../output/tables.ts'
 
 /** How many bytes of each path the expression may compare. It takes the most that fit. */
 const DEPTHS = [2, 3, 4, 6, 8, 11, 16, 24, 32, 48]
@@ -11,9 +11,7 @@ const BEGINNINGS_MAX = 400
  */
 export function gateOf(paths: readonly string[], bytesMax: number): string {
   const texts = paths.map(path =>
-    Buffer.from(path)
-      .toString('latin1', 0, DEPTHS.at(-1))
-      .replace(/[A-Z]+/g, letters => letters.toLowerCase()),
+    asciiLowerCase(Buffer.from(path).toString('latin1', 0, DEPTHS.at(-1))),
   )
   let best = ''
   for (const depth of DEPTHS) {

@@ -13,6 +13,8 @@
  * What must never happen: a request that a rule concerns passes without njs, or users' text becomes nginx's syntax.
  */
 
+import { finish } from '../../../lib/pure/work.ts'
+import { PLAIN_PATH } from '../../../nginx/linked-directories.ts'
 import { RuleSet } from '../../changes/active/rule-set.ts'
 import { markerDirectory, type RowsOfKind, shortDigest } from '../../changes/active/versions.ts'
 import { parseId } from '../../changes/plan/validation.ts'
@@ -85,9 +87,6 @@ interface PrintedTriggers {
   readonly looks: { readonly forAll: string; readonly forSome: string }
   readonly reach: SiteReach
 }
-
-/** Only these characters become part of a path in nginx's configuration. */
-const PLAIN_PATH = /^\/[\w./@+,=-]+$/
 
 /** The snippets for single kinds search `$raft_filter` by a regular expression, unless it is empty or `?`. */
 const FILTER_WITHOUT_EXPRESSIONS = map('$raft_behind$raft_weight$raft_native', 'raft_filter', [
@@ -163,35 +162,28 @@ export class RuleFiles {
 
   /** The rows of a kind, as nginx's memory has them. */
   rowsOf(name: string): RowsOfKind {
-    const rules = this.#rules
-    for (const work = rules.compile(); !work.next().done;);
-    return rules.rowsOfKind(name)
+    finish(this.#rules.compile())
+    return this.#rules.rowsOfKind(name)
   }
 
   /** Takes time only for the kinds that have changed. @throws Error if the rules do not fit into nginx's syntax */
   render(request: RenderRequest): RenderedRules {
     const { index, agentSocket, surroundings, extra = '' } = request
     const rules = this.#rules
-    for (const work = rules.compile(); !work.next().done;);
+    finish(rules.compile())
     const around = shortDigest(JSON.stringify(surroundings))
     const parts = rules.kinds.map(kind => {
       const from = `${rules.rowsOf(kind).version} ${around}`
-      return {
-        kind,
-        from,
-        ...this.#once(kind.name, from, () => printPart(this.#partOf(kind, surroundings))),
-      }
+      const part = this.#once(kind.name, from, () => printPart(this.#partOf(kind, surroundings)))
+      return { kind, from, ...part }
     })
     const tabled = parts.filter(({ isOnlyAddresses }) => !isOnlyAddresses)
     const from = tabled.map(part => part.from).join()
-    const triggers = this.#once('triggers', from, () =>
-      printTriggers(
-        parts.flatMap(({ kind, triggers: own = [] }) =>
-          own.map(trigger => ({ ...trigger, kind: kind.name })),
-        ),
-        surroundings,
-      ),
-    )
+    const kindTriggers = () =>
+      parts.flatMap(({ kind, triggers = [] }) =>
+        triggers.map(each => ({ ...each, kind: kind.name })),
+      )
+    const triggers = this.#once('triggers', from, () => printTriggers(kindTriggers(), surroundings))
     const triggersLook = triggers.looks.forAll + triggers.looks.forSome
     const gate = this.#once('gate', `${from} ${extra} ${parts.map(part => part.look)}`, () =>
       printGate(request.sites ?? [], parts, triggers),
@@ -200,19 +192,17 @@ export class RuleFiles {
       ...tabled.flatMap(part => part.rows ?? [...rules.rowsOf(part.kind).rows]),
       ...(surroundings.challenges ?? []).map(server => [`#acme ${server}`, '1'] as const),
     ]
+    const printRows = () => print([ROWS_NOTE, ...rowTable('raft_row', 'rn_r', rows())])
     const files = new Map([
       ...parts.flatMap(({ kind, text }) => (text ? [[`${kind.name}.conf`, text] as const] : [])),
       ['triggers.conf', triggers.text],
       ...when(gate.text, ['gate.conf', gate.text] as const),
-      [
-        'rows.conf',
-        this.#once('rows', from, () => print([ROWS_NOTE, ...rowTable('raft_row', 'rn_r', rows())])),
-      ],
+      ['rows.conf', this.#once('rows', from, printRows)],
     ])
     const { versions } = rules
     const id = shortDigest(`${versions} ${around} ${agentSocket} ${extra}`)
     const look = [...parts.map(part => part.look ?? ''), triggersLook].join('')
-    const hasMarkers = PLAIN_PATH.test(agentSocket ?? '')
+    const hasMarkers = agentSocket?.startsWith('/') && PLAIN_PATH.test(agentSocket)
     const markers = markerDirectory(agentSocket ?? '', versions)
     const marker = hasMarkers && !surroundings.cachesFiles ? `${markers}/$pid.$raft_sample` : ''
     const lookOfMost = parts.map(part => part.lookOfMost ?? part.look ?? '').join('')

@@ -6,6 +6,7 @@
  * expressions. Of many, nginx cuts the key out of the subject and looks it up in a table, which takes the same time at any size.
  * A request whose path begins like none of theirs skips all lookups that need a path (path-gate.ts).
  */
+
 import { groupBy } from '../../../lib/pure/group-by.ts'
 import { type PathTrigger, type Trigger, WORD_BYTES_MAX } from '../../model/rules/compiled.ts'
 import {
@@ -16,7 +17,7 @@ import {
   VOLATILE,
   when,
 } from '../output/directives.ts'
-import { KeyHash, literal } from '../output/tables.ts'
+import { alternations, asciiLowerCase, KeyHash, literal } from '../output/tables.ts'
 import { verbatim } from '../output/values.ts'
 import { gateOf } from './path-gate.ts'
 
@@ -194,13 +195,7 @@ function expressionLookup(
   triggers: readonly KindTrigger[],
   firstLines: readonly Line[],
 ): Lookup {
-  const lists: string[] = []
-  for (const expression of new Set(triggers.map(expressionOf))) {
-    const last = lists.at(-1)
-    if (last === undefined || last.length + expression.length > LIST_BYTES_MAX) {
-      lists.push(expression)
-    } else lists[lists.length - 1] = `${last}|${expression}`
-  }
+  const lists = alternations(new Set(triggers.map(expressionOf)), LIST_BYTES_MAX)
   const lines = lists.map((list): Line => [`^(?:${list})`, kindsOf(triggers)])
   return { subject, lines: [...firstLines, ...lines], triggers }
 }
@@ -231,17 +226,13 @@ function tableLookup(triggers: readonly KindTrigger[], prefix: string): Lookup {
   const keys = triggers.map(({ kind, host, fields = [], path }) => {
     const texts = [...(host ? [host.replace(/^\*\./, '')] : []), ...fields.map(field => field[1])]
     if (path === undefined) return [Buffer.from(texts.join('\n')), kind] as const
-    const text = path.ignoreCase ? path.text.replace(/[A-Z]+/g, lowerCase) : path.text
+    const text = path.ignoreCase ? asciiLowerCase(path.text) : path.text
     const start = Buffer.from([...texts, ''].join('\n'))
     const end = Buffer.from(text).subarray(0, length ?? undefined)
     return [Buffer.concat([start, end]), kind] as const
   })
   const lines: Line[] = [[`^${before}(?<raft_key>${key})`, `$${prefix}t`]]
   return { subject, lines, triggers, keys, isWhole: labels === 0 && length === null }
-}
-
-function lowerCase(text: string): string {
-  return text.toLowerCase()
 }
 
 function tableOf(

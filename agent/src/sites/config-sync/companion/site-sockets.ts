@@ -10,7 +10,7 @@ import { pollUntil } from '../../../lib/os/wait.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { filesOfDump } from '../../../nginx/config/dump.ts'
 import { COMPILED_LINK } from '../../../nginx/config/includes.ts'
-import { isWildcard } from '../../../nginx/host-listeners.ts'
+import { type BoundAddress, isWildcard } from '../../../nginx/host-listeners.ts'
 import { type LinkPaths, type MirroredTest, testMirrored } from '../../../nginx/mirrored-test.ts'
 import {
   STREAM_BLOCK_FILE,
@@ -19,7 +19,6 @@ import {
   streamPlaceOf,
 } from '../../../nginx/stream-line.ts'
 import type { Description } from '../../compiler/process/generations.ts'
-import type { BoundAddress } from '../../compiler/site-renderer.ts'
 import { compiledLinkOf } from './host-differences.ts'
 
 /** The compiler looks at the files every 2 s. It may be stopped, or have a reason to leave a socket out. */

@@ -121,14 +121,8 @@ class Analysis {
     if (node.type === 'anchor') return { ...rest, fixed, ...(node.text === '$' && { first: END }) }
     if (node.type === 'characters') {
       const { each, degree, forks } = rest
-      return {
-        first: setOf(node, this.#ignoreCase),
-        miss: CHARACTER_STEPS,
-        fixed,
-        each,
-        degree,
-        forks,
-      }
+      const first = setOf(node, this.#ignoreCase)
+      return { first, miss: CHARACTER_STEPS, fixed, each, degree, forks }
     }
     if (!isLookahead(node)) return this.#either(node.branches, rest)
     // The engine never returns into a lookahead.

@@ -3,11 +3,19 @@
  * each one written anew (portable.ts), with a bound for its work (cost.ts). Where that bound is too
  * high for a request, the slower model/rules/bounded-match.inner.ts runs in their place.
  */
+
 import type { ExpressionProgram } from '../../../types/njs-types.ts'
 import { exampleOf } from './character-sets.ts'
 import { costOf, stepsOf, UNBOUNDED } from './cost.ts'
 import { fitsPcre, portable } from './portable.ts'
-import { isAnyText, isLookahead, type Node, parseExpression, tokensOf } from './syntax.ts'
+import {
+  hasTopLevelAlternation,
+  isAnyText,
+  isLookahead,
+  type Node,
+  parseExpression,
+  tokensOf,
+} from './syntax.ts'
 
 export { tokensOf }
 
@@ -119,18 +127,10 @@ export function examplesOf(source: string): string[] {
 /** ASCII text with which every match begins: `/blog/` for `^/blog/(\d+)`. Empty if there is none. */
 export function literalStart(source: string): string {
   const [first, ...tokens] = tokensOf(source)
-  let depth = 0
-  for (const token of tokens) {
-    depth += Number(token === '(') - Number(token === ')')
-    if (token === '|' && depth === 0) return ''
-  }
+  if (first !== '^' || hasTopLevelAlternation(source)) return ''
   const end = tokens.findIndex((token, at) => !isLiteral(token, tokens[at + 1]))
-  return first === '^'
-    ? tokens
-        .slice(0, end < 0 ? undefined : end)
-        .join('')
-        .replaceAll('\\', '')
-    : ''
+  const start = end < 0 ? tokens : tokens.slice(0, end)
+  return start.join('').replaceAll('\\', '')
 }
 
 /** The longest ASCII text outside of groups that every match contains: `.pdf` for `\.pdf$`. Empty if there is none. */

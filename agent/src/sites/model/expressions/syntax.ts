@@ -156,3 +156,12 @@ function membersOf(part: string): Characters['members'] {
   if (first[0] > last[0]) throw new Error(`the range ${part} is out of order`)
   return [[first[0], last[0]]]
 }
+
+/** Whether the expression has a `|` outside all groups. */
+export function hasTopLevelAlternation(source: string): boolean {
+  let depth = 0
+  return tokensOf(source).some(token => {
+    depth += Number(token === '(') - Number(token === ')')
+    return token === '|' && depth === 0
+  })
+}

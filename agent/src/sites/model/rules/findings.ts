@@ -62,3 +62,8 @@ export function findingAt(
   const line = nginx.lineOf(directive)
   return [{ topic, file: cut(directive.file), line, problem: cut(problem), remedy: cut(remedy) }]
 }
+
+/** Without repetitions: several servers may include one file, and several sites inherit one line. */
+export function distinctFindings(findings: readonly Finding[]): Finding[] {
+  return [...new Map(findings.map(finding => [findingText(finding), finding])).values()]
+}

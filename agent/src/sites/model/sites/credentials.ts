@@ -46,11 +46,8 @@ export function hasUnnamedVisitors({ cacheShared, access }: SiteLocation): boole
   return !cacheShared && access?.service !== undefined && !access.service.headers?.length
 }
 
-export function credentialHeadersOf({
-  cacheShared,
-  credentialHeaders = [],
-}: SiteLocation): string[] {
-  return cacheShared ? [] : [...CREDENTIAL_HEADERS, ...credentialHeaders]
+export function credentialHeadersOf(location: SiteLocation): string[] {
+  return location.cacheShared ? [] : [...CREDENTIAL_HEADERS, ...(location.credentialHeaders ?? [])]
 }
 
 /** A request with one of these goes past the cache: a signature covers the whole request, and preconditions are for the backend (RFC 9111, 4.3.2). */

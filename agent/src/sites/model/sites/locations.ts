@@ -214,12 +214,8 @@ function limitFor(variants: readonly ResolvedLocation[]): number | null {
 
 /** For each dot in a path. A suffix with several dots is compared from each of them. */
 function comparisonsOf(entries: readonly ResolvedLocation[]): number {
-  return (
-    entries
-      .flatMap(({ suffixes = [] }) => suffixes)
-      .join('')
-      .split('.').length - 1
-  )
+  const all = entries.flatMap(({ suffixes = [] }) => suffixes)
+  return all.join('').split('.').length - 1
 }
 
 function targetFieldsOf(site: Fields): SiteLocation {

@@ -29,12 +29,8 @@ export function schemeOf(server: string): SpecLocation['protocol'] {
 }
 
 /** The one that is named, or else that of the servers' URLs. */
-export function protocolOf({
-  protocol,
-  php,
-  to = [],
-  backup = [],
-}: SpecLocation): SpecLocation['protocol'] {
+export function protocolOf(location: SpecLocation): SpecLocation['protocol'] {
+  const { protocol, php, to = [], backup = [] } = location
   if (php !== undefined) return 'fastcgi'
   return protocol ?? [...to, ...backup].map(schemeOf).find(Boolean)
 }

@@ -36,14 +36,9 @@ function ofTarget(own: SpecLocation): FieldError[] {
   if (Object.hasOwn(own.params ?? {}, 'CONTENT_LENGTH'))
     return [{ field: 'params.CONTENT_LENGTH', message: 'nginx sets it itself' }]
   if (protocolOf(own) !== 'fastcgi') return []
-  if (own.to !== undefined)
-    return [
-      {
-        field: 'to',
-        message:
-          'cannot name FastCGI backends: give them with php (--php), together with a directory',
-      },
-    ]
+  const message =
+    'cannot name FastCGI backends: give them with php (--php), together with a directory'
+  if (own.to !== undefined) return [{ field: 'to', message }]
   if (own.pool === undefined || own.directory !== undefined) return []
   return [{ field: 'protocol', message: 'fastcgi needs the directory that has the scripts' }]
 }
@@ -77,10 +72,6 @@ function ofCaptures(own: SpecLocation): FieldError[] {
 
 function ofCheck({ php, check }: SpecLocation, location: SpecLocation): FieldError[] {
   if (!php || !check || check === 'tcp' || checkedScript(check, location) !== null) return []
-  return [
-    {
-      field: 'check',
-      message: `${check} reaches no script that may run: check the path of such a script, or use tcp`,
-    },
-  ]
+  const message = `${check} reaches no script that may run: check the path of such a script, or use tcp`
+  return [{ field: 'check', message }]
 }

@@ -106,13 +106,13 @@ const PATH_FIELDS = {
     ),
 }
 
+const storedPath = z.strictObject({ ...PATH_FIELDS, ...pathShape('stored') })
+const specPath = z.strictObject({ ...PATH_FIELDS, ...pathShape('spec') })
+
 export const siteSchema = z.strictObject({
   ...COMMON_FIELDS,
   ...siteShape('stored'),
-  paths: z
-    .array(z.strictObject({ ...PATH_FIELDS, ...pathShape('stored') }))
-    .max(PATHS_MAX)
-    .optional(),
+  paths: z.array(storedPath).max(PATHS_MAX).optional(),
   defaults: z
     .enum(['1.3', '1.4'])
     .optional()
@@ -126,10 +126,7 @@ const { dryRun, applied, ...FIELDS_OF_ALL_RULES } = COMMON_FIELDS
 export const siteSpec = z.strictObject({
   ...FIELDS_OF_ALL_RULES,
   ...siteShape('spec'),
-  paths: z
-    .array(z.strictObject({ ...PATH_FIELDS, ...pathShape('spec') }))
-    .max(PATHS_MAX)
-    .optional(),
+  paths: z.array(specPath).max(PATHS_MAX).optional(),
 })
 
 export type Site = z.output<typeof siteSchema>

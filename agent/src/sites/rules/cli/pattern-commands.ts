@@ -124,14 +124,10 @@ function addRedirectCommands(parent: Command): void {
     .addOption(format.choices(FORMAT_NAMES))
     .writes(async (context, file: string, options: Options) => {
       const { readRedirects } = await import('./pattern-files.ts')
-      const parsed = await readPatternFile(context, file, text =>
-        readRedirects(text, { ...options, file }),
-      )
+      const read = (text: string) => readRedirects(text, { ...options, file })
       await importPatterns(
         context,
-        // The import calls `combine` if the file has the same pattern twice.
-        { kind: 'redirect', combine: requireSameRedirect },
-        parsed,
+        { kind: 'redirect', combine: requireSameRedirect, file, read },
         options,
       )
     })
@@ -162,8 +158,8 @@ function addHeaderCommands(parent: Command): void {
     .whenEmpty('warn', '--name')
     .writes(async (context, file: string, options: Options) => {
       const { readHeaders } = await import('./pattern-files.ts')
-      const parsed = await readPatternFile(context, file, text => readHeaders(text, options))
-      await importPatterns(context, { kind: 'header', combine: mergeHeaders }, parsed, options)
+      const read = (text: string) => readHeaders(text, options)
+      await importPatterns(context, { kind: 'header', combine: mergeHeaders, file, read }, options)
     })
   importCommand.examples('raft-nginx header import headers.csv')
   addRemoveListShow(parent, 'header', "'/drafts/*'")
@@ -249,26 +245,23 @@ async function setRule(
   return setRules(context, [{ kind, id, rule: { ...commonFields(options), ...rule, ...order } }])
 }
 
-type ReadFile = PatternFile & Pick<Importer, 'endsMidLine'>
-
-function readPatternFile(
-  context: Context,
-  file: string,
-  parse: (text: string) => PatternFile | Promise<PatternFile>,
-): Promise<ReadFile> {
-  return readInput(context, file, async text => ({
-    ...(await parse(text)),
-    endsMidLine: endsMidLine(text),
-  }))
+/** The import calls `combine` if the file has the same pattern twice. */
+interface PatternImporter extends Pick<Importer, 'kind' | 'combine'> {
+  readonly file: string
+  read(text: string): Promise<PatternFile>
 }
 
 /** Stores the entries of a file, and numbers them so that they are tried in the file's order. */
 async function importPatterns(
   context: Context,
-  importer: Omit<Importer, 'arrange'>,
-  { entries, disabled, notes, warnings, ...ending }: ReadFile,
+  { file, read, ...importer }: PatternImporter,
   options: Options,
 ): Promise<void> {
+  const { entries, disabled, notes, warnings, ...ending } = await readInput(
+    context,
+    file,
+    async text => ({ ...(await read(text)), endsMidLine: endsMidLine(text) }),
+  )
   for (const note of notes) context.stderr.write(`note: ${note}\n`)
   await context.checks.warnOrRefuse(warnings, '--ignore-column')
 
@@ -278,11 +271,8 @@ async function importPatterns(
 
     // A rule for `https://shop.example/a` must come before a stored rule for `shop.example/a`,
     // which would otherwise match first.
-    const otherOrders = new Map(
-      existing
-        .filter(({ id }) => !rules.has(id))
-        .map(({ id, rule: { order } }) => [id, Number(order)]),
-    )
+    const others = existing.filter(({ id }) => !rules.has(id))
+    const otherOrders = new Map(others.map(({ id, rule: { order } }) => [id, Number(order)]))
     const highestOrder = (id: string) =>
       (otherOrders.get(idWithoutSchemeAndPort(parsePattern(id))) ?? Number.POSITIVE_INFINITY) - 1
 
@@ -290,17 +280,11 @@ async function importPatterns(
       ([id, rule], index) =>
         [id, { ...rule, order: Math.min(first + index, highestOrder(id)) }] as const,
     )
-    const others = existing.filter(({ id }) => !rules.has(id))
     return new Map([...ordered, ...storedRulesToSwitchOff(disabled, others, options)])
   }
 
   const completed = entries.map(entry => ({ ...entry, ...withOptions(entry, options) }))
-  return importRules(
-    context,
-    { ...importer, arrange, endsMidLine: ending.endsMidLine },
-    completed,
-    options,
-  )
+  return importRules(context, { ...importer, ...ending, arrange }, completed, options)
 }
 
 /**

@@ -10,6 +10,8 @@
  */
 
 import { messageOf } from '../../../lib/pure/error-message.ts'
+import { namesText } from '../../../lib/pure/format.ts'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { type Entry, reasonField } from '../../changes/cli/input.ts'
 import { parsePattern } from '../pattern.ts'
 import { type FileOptions, readAnyFormat } from '../pattern-formats/formats.ts'
@@ -43,14 +45,11 @@ const PLACES_SHOWN = 10
 const SCHEME_NOTE = 'a source with http:// or https:// applies to that scheme alone'
 
 /**
- * Returns a note such as `left out, as disabled: line 3; line 8`, or none if there are no places.
+ * Returns a note such as `left out, as disabled: line 3, line 8`, or none if there are no places.
  */
 function leftOutNote(what: string, places: readonly string[]): string[] {
   const all = [...new Set(places)]
-  const more = all.length > PLACES_SHOWN ? ` and ${all.length - PLACES_SHOWN} more` : ''
-  return all.length === 0
-    ? []
-    : [`left out, ${what}: ${all.slice(0, PLACES_SHOWN).join('; ')}${more}`]
+  return all.length === 0 ? [] : [`left out, ${what}: ${namesText(all, 0, PLACES_SHOWN)}`]
 }
 
 /**
@@ -61,13 +60,9 @@ function byRank({ rank: a = [] }: Redirect, { rank: b = [] }: Redirect): number 
   return a.map((value, index) => value - (b[index] ?? 0)).find(difference => difference !== 0) ?? 0
 }
 
+/** The validation of the entry reports a mistake in the pattern later. */
 function normalizedPattern(pattern: string): string {
-  try {
-    return parsePattern(pattern).id
-  } catch {
-    // The validation of the entry reports the mistake later.
-    return pattern
-  }
+  return parsedOrNull(() => parsePattern(pattern).id) ?? pattern
 }
 
 /**
@@ -161,14 +156,9 @@ function toPatternFile(
   ]
 
   const disabled = disabledLines.flatMap(({ place, redirects }) =>
-    redirects.map(redirect => entryOf(place, redirect)),
+    redirects.map(each => ({ ...entryOf(place, each), id: normalizedPattern(each.from) })),
   )
-  return {
-    entries,
-    disabled: disabled.map(entry => ({ ...entry, id: normalizedPattern(entry.id) })),
-    notes,
-    warnings: parsed.warnings ?? [],
-  }
+  return { entries, disabled, notes, warnings: parsed.warnings ?? [] }
 }
 
 export async function readRedirects(text: string, options: FileOptions = {}): Promise<PatternFile> {

@@ -22,6 +22,7 @@
  *   in 200 on a busy one, and 1 in 2,000 (the "thin" sample) on a very busy one. The thin sample
  *   exists because one run of njs with cold CPU caches costs as much as 15 requests.
  */
+
 import {
   chmodSync,
   existsSync,
@@ -33,6 +34,7 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../../../lib/os/clock.ts'
+import { messageThrownBy } from '../../../lib/pure/error-message.ts'
 import type { Logger } from '../../../lib/pure/logger.ts'
 import { markerDirectory, markerRootDirectory } from '../../changes/active/versions.ts'
 import type { Workers } from '../../model/rules/compiled.ts'
@@ -263,7 +265,8 @@ export class WorkerMarkers {
     const { agentSocket } = this.#options
     if (agentSocket === null) return
     const directory = markerDirectory(agentSocket, versions)
-    if (names.length === 0 || this.#directory === null || !tryRename(this.#directory, directory)) {
+    const old = this.#directory
+    if (names.length === 0 || old === null || messageThrownBy(() => renameSync(old, directory))) {
       rmSync(markerRootDirectory(agentSocket), { recursive: true, force: true })
       this.#directory = null
       if (names.length === 0) return
@@ -286,14 +289,5 @@ export class WorkerMarkers {
       // readable.
       chmodSync(join(directory, name), isFile ? 0o644 : 0o755)
     }
-  }
-}
-
-function tryRename(from: string, to: string): boolean {
-  try {
-    renameSync(from, to)
-    return true
-  } catch {
-    return false
   }
 }

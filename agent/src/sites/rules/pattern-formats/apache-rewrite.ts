@@ -19,26 +19,19 @@ import {
   regexWithLeadingSlash,
   withDollarCaptures,
 } from './expressions.ts'
-import { isUrl, parseRedirectStatus, quoted, type Redirect } from './redirect.ts'
+import {
+  isUrl,
+  parseRedirectStatus,
+  quoted,
+  type Redirect,
+  refuseEscapesAndQuery,
+} from './redirect.ts'
 
 export interface Directive {
   readonly line: number
   /** The directive's name in lower case. */
   readonly name: string
   readonly args: readonly string[]
-}
-
-/**
- * Throws if a source has percent escapes or a query. Such a source never matches in Apache, which
- * compares the decoded path.
- * @param query matches the start of a query in this source's syntax
- */
-export function refuseEscapesAndQuery(source: string, query: RegExp): void {
-  const [found] = /%[\da-f]{2}/i.exec(source) ?? query.exec(source) ?? []
-  if (found !== undefined)
-    throw new Error(
-      `${quoted(source)} never matches in Apache because of ${found}: Apache compares the decoded path without its query. Correct or remove this rule`,
-    )
 }
 
 const SHORT_FLAGS = new Map([
@@ -223,7 +216,7 @@ export function rewriteRedirects(
   const status = statusIn(flags, context.isLast)
   if (pattern.startsWith('!'))
     throw new Error("a negated pattern is not supported; write this rule in nginx's configuration")
-  refuseEscapesAndQuery(pattern, /\\\?/)
+  refuseEscapesAndQuery(pattern, /\\\?/, 'Apache')
 
   const { hosts, scheme, query } = restrictionsOf(context.conditions)
   // `fromPcre` translates the pattern for JavaScript. `names` has one entry for the whole match,

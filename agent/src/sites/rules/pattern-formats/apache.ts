@@ -7,7 +7,7 @@
  */
 
 import { fromPcre } from '../../../lib/pure/pcre.ts'
-import { type Directive, refuseEscapesAndQuery, rewriteRedirects } from './apache-rewrite.ts'
+import { type Directive, rewriteRedirects } from './apache-rewrite.ts'
 import { redirectsForRegex, withDollarCaptures } from './expressions.ts'
 import {
   dropQueryIfTargetHasOne,
@@ -17,6 +17,7 @@ import {
   parseStatusCode,
   quoted,
   type Redirect,
+  refuseEscapesAndQuery,
   toExactPattern,
   tryConvertLine,
   withSubpaths,
@@ -63,14 +64,14 @@ function aliasRedirects({ name, args }: Directive): Redirect[] {
   const base = { to, status, ...dropQueryIfTargetHasOne(to), rank: [1] }
 
   if (name === 'redirectmatch') {
-    refuseEscapesAndQuery(from, /\\\?/)
+    refuseEscapesAndQuery(from, /\\\?/, 'Apache')
     // `fromPcre` translates the regular expression for JavaScript. `redirectsForRegex` turns a
     // simple one into an exact or prefix pattern, and its `''` stands for every host.
     const { source, ignoreCase } = fromPcre(from)
     return redirectsForRegex('', source, { ...base, to: withDollarCaptures(to), ignoreCase })
   }
 
-  refuseEscapesAndQuery(from, /\?/)
+  refuseEscapesAndQuery(from, /\?/, 'Apache')
   if (!from.startsWith('/')) throw new Error(`the source ${quoted(from)} must begin with /`)
   // `withSubpaths` adds a redirect for the paths below `from`, and `true` appends the rest of the
   // path to the target.

@@ -8,10 +8,9 @@
  * `row.choice` maps a cell's value to a result, and `row.refusal` builds the error for a cell.
  */
 
+import { escapeRegex } from '../../../lib/pure/escape-regex.ts'
 import {
-  escapeForRegex,
   isUrl,
-  parseRedirectStatus,
   type Redirect,
   regexForPath,
   regexForQuery,
@@ -68,7 +67,7 @@ export const CLOUDFLARE = tableFormat({
     const redirect = {
       from,
       to,
-      status: parseRedirectStatus(row.text('status'), 301),
+      status: row.status('status', 301),
       dropQuery: !row.flag('keepsQuery'),
       // Cloudflare prefers longer paths, then exact matches, then sources with a scheme. Ranks are
       // compared element by element, and the lowest is tried first.
@@ -144,7 +143,7 @@ export const AKAMAI = tableFormat({
       }) || row.flag('keepsSite')
     const base = {
       to: isRelative ? row.text('to').replace(/^https?:\/\/[^/?#]*\/?/i, '/') : row.text('to'),
-      status: parseRedirectStatus(row.text('status')),
+      status: row.status('status'),
       dropQuery: !row.flag('keepsQuery'),
       expires: readExpiryTime(row, 'start', 'end'),
       reason: row.text('reason'),
@@ -171,7 +170,7 @@ export const AKAMAI = tableFormat({
         // A row with a query needs a regular expression, because it must also match a request with
         // further parameters. The argument `'allowed'` permits such parameters. `withWholeQuery`
         // passes all of them on to the target.
-        const expression = `^${path === '' ? '/[^?]*' : regexForPath(toExactPattern(path))}${regexForQuery([escapeForRegex(query)], 'allowed')}`
+        const expression = `^${path === '' ? '/[^?]*' : regexForPath(toExactPattern(path))}${regexForQuery([escapeRegex(query)], 'allowed')}`
         const redirect = { ...base, from: `${scheme}${host}~${expression}` }
         return base.dropQuery ? redirect : withWholeQuery(redirect)
       }),

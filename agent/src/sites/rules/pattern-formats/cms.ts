@@ -20,7 +20,6 @@ import {
 } from './expressions.ts'
 import {
   isUrl,
-  parseRedirectStatus,
   quoted,
   type Redirect,
   splitUrl,
@@ -54,13 +53,9 @@ export const DRUPAL = tableFormat({
         'limits the redirect to one language, but the file does not say which paths belong to that language',
       )
     const from = toExactPatternWithoutScheme(row.text('from'))
-    const to = withLeadingSlash(
-      row
-        .text('to')
-        .replace(/^(?:internal|base|entity):/, '')
-        .replace(/^(?:route:)?<front>/, '/'),
-    )
-    const status = parseRedirectStatus(row.text('status'))
+    const link = row.text('to').replace(/^(?:internal|base|entity):/, '')
+    const to = withLeadingSlash(link.replace(/^(?:route:)?<front>/, '/'))
+    const status = row.status('status')
     return withEitherSlash({ from, to, status, ignoreCase: true, rank: [queryFirst(from)] })
   },
 })
@@ -78,7 +73,7 @@ export const WAGTAIL = tableFormat({
       throw row.refusal('site', 'is not a host name: give the host with --host')
     const from = site + toExactPatternWithoutScheme(row.text('from'))
     const rank = [queryFirst(from), Number(site === '')]
-    const status = parseRedirectStatus(row.text('status'))
+    const status = row.status('status')
     return withEitherSlash({ from, to: row.text('to'), status, dropQuery: true, rank })
   },
 })
@@ -121,7 +116,7 @@ export const TYPO3 = tableFormat({
     const to = typo3Target(row, host)
     const base = {
       to,
-      status: parseRedirectStatus(row.text('status'), 307),
+      status: row.status('status', 307),
       dropQuery: !row.flag('keepsQuery'),
       expires: readExpiryTime(row, 'start', 'end'),
       rank: [Number(host === ''), Number(row.flag('regex')), queryFirst(from)],
@@ -182,35 +177,21 @@ export const RETOUR = tableFormat({
       isRegex ? 0 : queryFirst(row.text('from')),
       row.number('priority'),
     ]
-    const base = {
-      status: parseRedirectStatus(row.text('status')),
-      ignoreCase: true,
-      dropQuery: true,
-      rank,
+    const base = { status: row.status('status'), ignoreCase: true, dropQuery: true, rank }
+    if (!isRegex) {
+      const from = toExactPattern(withLeadingSlash(row.text('from')))
+      return [{ ...base, from, to: withLeadingSlash(row.text('to')) }]
     }
-    if (!isRegex)
-      return [
-        {
-          ...base,
-          from: toExactPattern(withLeadingSlash(row.text('from'))),
-          to: withLeadingSlash(row.text('to')),
-        },
-      ]
     if (isFullUrl)
       throw new Error('a regular expression for the full URL is not supported; match the path')
     // Retour replaces only the matched text. `captureUnmatchedText` adds captures that keep the
     // rest of the path.
-    const { source, to } = captureUnmatchedText(
-      fromPcre(row.text('from')),
-      withDollarCaptures(row.text('to')),
-    )
+    const expression = fromPcre(row.text('from'))
+    const { source, to } = captureUnmatchedText(expression, withDollarCaptures(row.text('to')))
     // Retour matches a regular expression against the path with its query. If the expression ends
     // in `(.*)` and the target ends in a capture, Retour's target therefore includes the query.
-    return redirectsForRegex('', source, {
-      ...base,
-      to,
-      dropQuery: !(isOpenEnded(source) && /\$\d$/.test(to)),
-    })
+    const dropQuery = !(isOpenEnded(source) && /\$\d$/.test(to))
+    return redirectsForRegex('', source, { ...base, to, dropQuery })
   },
 })
 
@@ -227,11 +208,8 @@ export function ghostRedirects(from: string, target: string, status: number): Re
   const [origin = ''] = /^https?:\/\/[^/?#]*/i.exec(target) ?? []
   const { source, to } = captureUnmatchedText(expression, target.slice(origin.length) || '/')
   const path = origin !== '' && to.startsWith('$') ? `/${to}` : to
-  return redirectsForRegex('', source, {
-    to: origin + path,
-    status,
-    ignoreCase: caseInsensitiveSource !== undefined,
-  })
+  const ignoreCase = caseInsensitiveSource !== undefined
+  return redirectsForRegex('', source, { to: origin + path, status, ignoreCase })
 }
 
 /** Ghost's `redirects.json`. ghost-yaml.ts reads the newer YAML file. */
@@ -265,7 +243,7 @@ export const MAGENTO = tableFormat({
     return withEitherSlash({
       from,
       to,
-      status: parseRedirectStatus(row.text('status')),
+      status: row.status('status'),
       ignoreCase: true,
     })
   },

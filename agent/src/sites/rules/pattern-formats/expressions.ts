@@ -9,6 +9,7 @@
 
 import type { TranslatedRegex } from '../../../lib/pure/pcre.ts'
 import { tokensOf } from '../../model/expressions/expression.ts'
+import { hasTopLevelAlternation } from '../../model/expressions/syntax.ts'
 import { isUrl, type Redirect, withEitherSlash, withLeadingSlash } from './redirect.ts'
 
 /** Returns the reference to a capture, such as `$3`. Our targets have only `$1` to `$9`. */
@@ -25,15 +26,6 @@ export function withDollarCaptures(to: string): string {
   const ours = to.replace(/\\(\d)|\$\{(\d)\}/g, (_, plain, braced) => `$${plain ?? braced}`)
   if (ours.includes('$0')) throw new Error('$0 is not supported here; capture the text in a group')
   return ours
-}
-
-/** Whether the regular expression has a `|` outside all groups. */
-function hasTopLevelAlternation(source: string): boolean {
-  let depth = 0
-  return tokensOf(source).some(token => {
-    depth += Number(token === '(') - Number(token === ')')
-    return token === '|' && depth === 0
-  })
 }
 
 /** Wraps a regular expression in a group if needed, so that text can be put before and after it. */

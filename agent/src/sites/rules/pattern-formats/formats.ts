@@ -6,6 +6,7 @@
  */
 
 import { basename } from 'node:path'
+import { isRecord } from '../../model/sites/options/value-types.ts'
 import { APACHE_LINE, readApache } from './apache.ts'
 import { AKAMAI, CLOUDFLARE } from './cdns.ts'
 import { BIGCOMMERCE, DRUPAL, GHOST, MAGENTO, RETOUR, TYPO3, WAGTAIL } from './cms.ts'
@@ -16,7 +17,7 @@ import { isMap, readRedirectMap } from './nginx-map.ts'
 import { hasRewrites, readRewrites } from './nginx-rewrites.ts'
 import { OWN_CSV, OWN_CSV_WITHOUT_TITLES, withTitlesChecked } from './plain.ts'
 import type { ParsedFile } from './redirect.ts'
-import { isObject, jsonToSheet, parseJson, readCsv } from './sheet.ts'
+import { jsonToSheet, parseJson, readCsv } from './sheet.ts'
 import type { TableFormat } from './table-format.ts'
 import {
   RANK_MATH,
@@ -130,10 +131,10 @@ function lineReaderFor(text: string, lines: readonly string[], { file = '', host
 function disableGroups(entries: readonly unknown[], groups: unknown): void {
   const disabledGroups = [groups]
     .flat()
-    .filter(isObject)
+    .filter(isRecord)
     .filter(({ enabled }) => enabled === false)
   const ids = new Set(disabledGroups.map(({ id }) => id))
-  for (const entry of entries.filter(isObject)) {
+  for (const entry of entries.filter(isRecord)) {
     const { group_id: group } = entry
     if (group !== undefined && ids.has(group)) Object.assign(entry, { enabled: false })
   }
@@ -146,13 +147,13 @@ function disableGroups(entries: readonly unknown[], groups: unknown): void {
 function readJson(text: string, { format, ignoreColumn = [] }: FileOptions): ParsedFile {
   // `lines` has the line number of each JSON object, for messages.
   const { json, lines } = parseJson(text)
-  const { hosting } = isObject(json) ? json : { hosting: undefined }
-  const sites = [hosting].flat().filter(site => isObject(site) && 'redirects' in site)
+  const { hosting } = isRecord(json) ? json : { hosting: undefined }
+  const sites = [hosting].flat().filter(site => isRecord(site) && 'redirects' in site)
   if (sites.length > 1)
     throw new Error('"hosting" has several sites with redirects; import one at a time, with --host')
 
   const root = sites[0] ?? json
-  const { redirects, results, groups, ...others } = isObject(root) ? root : { redirects: root }
+  const { redirects, results, groups, ...others } = isRecord(root) ? root : { redirects: root }
   const entries = redirects ?? results
   if (!Array.isArray(entries))
     throw new Error(

@@ -17,19 +17,12 @@
  * makes a redirect match both `/a` and `/a/`.
  */
 
+import { escapeRegex } from '../../../lib/pure/escape-regex.ts'
 import { requireShallowJson } from '../../../lib/pure/nesting.ts'
 import { fromPcre } from '../../../lib/pure/pcre.ts'
+import { isRecord } from '../../model/sites/options/value-types.ts'
 import { groupIfAlternation, redirectsForRegex } from './expressions.ts'
-import {
-  escapeForRegex,
-  parseRedirectStatus,
-  quoted,
-  type Redirect,
-  splitUrl,
-  toExactPattern,
-  withEitherSlash,
-} from './redirect.ts'
-import { isObject } from './sheet.ts'
+import { quoted, type Redirect, splitUrl, toExactPattern, withEitherSlash } from './redirect.ts'
 import { tableFormat } from './table-format.ts'
 import {
   firebaseTemplate,
@@ -49,7 +42,7 @@ const PARAMETER = /:(\w+)(?:[*+]|\?$)?/g
 function hostIn(conditions: string): string | null {
   requireShallowJson(conditions)
   const [first, second] = conditions.startsWith('[') ? (JSON.parse(conditions) as unknown[]) : []
-  if (!isObject(first) || second !== undefined) return null
+  if (!isRecord(first) || second !== undefined) return null
   const { type, value } = first
   const host = String(value).replaceAll('\\.', '.')
   return type === 'host' && /^[\w.-]+$/.test(host) ? host : null
@@ -78,17 +71,14 @@ export const VERCEL = tableFormat({
       throw row.refusal('missing', 'is a condition, which is not supported')
 
     const statusByFlag = row.flag('permanent', true) ? 308 : 307
-    const status =
-      row.text('permanent') === '' ? parseRedirectStatus(row.text('status'), 308) : statusByFlag
+    const status = row.text('permanent') === '' ? row.status('status', 308) : statusByFlag
     // A source that ends in an optional parameter becomes two redirects: without and with it.
     return splitAtOptionalParameter(row.text('from'), row.text('to')).flatMap(([from, to]) => {
       if (!from.startsWith('/')) throw new Error(`the source ${quoted(from)} must begin with /`)
       const { source, names } = vercelTemplate(from)
       if (!/[:(\\{]/.test(from)) return [{ from: host + toExactPattern(from), to, status }]
-      return redirectsForRegex(host, `^${source}$`, {
-        to: placeholdersToCaptures(to, PARAMETER, names),
-        status,
-      })
+      const target = placeholdersToCaptures(to, PARAMETER, names)
+      return redirectsForRegex(host, `^${source}$`, { to: target, status })
     })
   },
 })
@@ -110,7 +100,7 @@ export const VERCEL_BULK = tableFormat({
     {
       from: toExactPattern(row.text('from')),
       to: row.text('to'),
-      status: parseRedirectStatus(row.text('status'), row.flag('permanent') ? 308 : 307),
+      status: row.status('status', row.flag('permanent') ? 308 : 307),
       ignoreCase: !row.flag('caseSensitive'),
       dropQuery: !row.flag('keepsQuery'),
     },
@@ -131,15 +121,12 @@ export const FIREBASE = tableFormat({
     status: /^type$/,
   },
   read(row) {
-    const status = parseRedirectStatus(row.text('status'), 301)
+    const status = row.status('status', 301)
     if (row.text('regex') !== '') {
       const { source, names, ignoreCase } = fromPcre(row.text('regex'))
       const whole = `^${groupIfAlternation(source).replace(/^\^|(?<!\\)\$$/g, '')}$`
-      return redirectsForRegex('', whole, {
-        to: placeholdersToCaptures(row.text('to'), PARAMETER, names),
-        status,
-        ignoreCase,
-      })
+      const to = placeholdersToCaptures(row.text('to'), PARAMETER, names)
+      return redirectsForRegex('', whole, { to, status, ignoreCase })
     }
 
     const given = row.text('glob') || row.text('from')
@@ -150,10 +137,8 @@ export const FIREBASE = tableFormat({
       if (!/[:*?!([{]/.test(from)) return withEitherSlash({ from, to, status })
       const { source, names } = firebaseTemplate(from.replace(/(?<=.)\/$/, ''))
       const end = source.endsWith('.*') ? '' : '/?$'
-      return redirectsForRegex('', `^${source}${end}`, {
-        to: placeholdersToCaptures(to, PARAMETER, names),
-        status,
-      })
+      const target = placeholdersToCaptures(to, PARAMETER, names)
+      return redirectsForRegex('', `^${source}${end}`, { to: target, status })
     })
   },
 })
@@ -193,10 +178,8 @@ export const WEBFLOW = tableFormat({
     const to = target.replace(/%([1-9])/g, (whole, digit: string) =>
       Number(digit) > captureCount ? whole : `$${digit}`,
     )
-    return redirectsForRegex('', `^${source}${queryParts.map(escapeForRegex).join('(.*)')}$`, {
-      to,
-      status: 301,
-    })
+    const queryRegex = queryParts.map(escapeRegex).join('(.*)')
+    return redirectsForRegex('', `^${source}${queryRegex}$`, { to, status: 301 })
   },
 })
 
@@ -241,7 +224,7 @@ export const HUBSPOT = tableFormat({
     const host = row.flag('eitherScheme', true) ? given.replace(/^https?:\/\//i, '') : given
     const origin = row.flag('seesHost', true) ? host : ''
     const base = {
-      status: parseRedirectStatus(row.text('status')),
+      status: row.status('status'),
       reason: row.text('reason'),
       // The import tries lower ranks first.
       rank: [row.number('priority')],
@@ -262,13 +245,7 @@ export const HUBSPOT = tableFormat({
       found => [found.startsWith(':') ? '([^/]+)' : '(.*)', found.slice(1)],
     )
     const to = placeholdersToCaptures(row.text('to'), /\{([\w-]+)\}/g, names)
-    return redirectsForRegex(
-      origin,
-      `^${source}${isSlashOptional && !source.endsWith('*)') ? '/?' : ''}$`,
-      {
-        ...base,
-        to,
-      },
-    )
+    const slash = isSlashOptional && !source.endsWith('*)') ? '/?' : ''
+    return redirectsForRegex(origin, `^${source}${slash}$`, { ...base, to })
   },
 })

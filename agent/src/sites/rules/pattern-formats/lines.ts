@@ -12,10 +12,10 @@
  * first of two lines with the same source.
  */
 
+import { escapeRegex } from '../../../lib/pure/escape-regex.ts'
 import { redirectsForRegex } from './expressions.ts'
 import {
   dropQueryIfTargetHasOne,
-  escapeForRegex,
   type Line,
   type ParsedFile,
   parseRedirectStatus,
@@ -127,9 +127,9 @@ function withPlaceholders({ from, to, ...base }: Redirect, query: readonly strin
   const names = [...template.names]
   const parameters = query.map(word => {
     const [, key = '', name] = /^(.*?=):(\w+)$/.exec(word) ?? []
-    if (name === undefined) return escapeForRegex(word)
+    if (name === undefined) return escapeRegex(word)
     names.push(name)
-    return `${escapeForRegex(key)}([^&]*)`
+    return `${escapeRegex(key)}([^&]*)`
   })
 
   const start = /^\/$|\*$/.test(path) ? template.source : `${template.source}/?`
@@ -138,10 +138,8 @@ function withPlaceholders({ from, to, ...base }: Redirect, query: readonly strin
     parameters.length === 0
       ? `${start}$`
       : start.replaceAll('[^/]', '[^/?]') + regexForQuery(parameters, 'refused')
-  return redirectsForRegex(origin, `^${source}`, {
-    ...base,
-    to: placeholdersToCaptures(to, PLACEHOLDER, names),
-  })
+  const target = placeholdersToCaptures(to, PLACEHOLDER, names)
+  return redirectsForRegex(origin, `^${source}`, { ...base, to: target })
 }
 
 export function readNetlify(text: string): ParsedFile {
@@ -163,10 +161,8 @@ export function readCloudflarePages(text: string): ParsedFile {
     const base = { status: parseRedirectStatus(code, 302), ...dropQueryIfTargetHasOne(to) }
     if (!/\/:[a-z_]|\*/i.test(from)) return [{ ...base, from: toExactPattern(from), to }]
     const { source, names } = pathTemplate(from)
-    return redirectsForRegex('', `^${source}$`, {
-      ...base,
-      to: placeholdersToCaptures(to, PLACEHOLDER, names),
-    })
+    const target = placeholdersToCaptures(to, PLACEHOLDER, names)
+    return redirectsForRegex('', `^${source}$`, { ...base, to: target })
   })
   return { tool: 'Cloudflare Pages', firstWins: true, lines, notes: [] }
 }
@@ -181,10 +177,8 @@ export function readSquarespace(text: string): ParsedFile {
       from.endsWith(found) ? '(.+)' : '([^/]+)',
       found.slice(1, -1),
     ])
-    return redirectsForRegex('', `^${source}$`, {
-      to: placeholdersToCaptures(to, /\[(\w+)\]/g, names),
-      status,
-    })
+    const target = placeholdersToCaptures(to, /\[(\w+)\]/g, names)
+    return redirectsForRegex('', `^${source}$`, { to: target, status })
   })
   return { tool: 'Squarespace', firstWins: true, lines, notes: [] }
 }

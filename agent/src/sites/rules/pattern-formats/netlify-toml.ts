@@ -7,9 +7,9 @@
 import { parse } from 'smol-toml'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { NESTING_MAX, tooDeepText } from '../../../lib/pure/nesting.ts'
+import { isRecord } from '../../model/sites/options/value-types.ts'
 import { netlifyRedirects } from './lines.ts'
 import { type ParsedFile, quoted, type Redirect, tryConvertLine } from './redirect.ts'
-import { isObject } from './sheet.ts'
 
 /** Each part of a key such as `a.b.c` is a table, and the parser's own limit does not count them. */
 const LONG_DOTTED_KEY = new RegExp(String.raw`(?:^|[{,[])(?:[\w"' \t-]+\.){${NESTING_MAX}}`, 'm')
@@ -23,7 +23,7 @@ function redirectsOf(table: unknown): Redirect[] {
     force = false,
     query = {},
     ...rest
-  } = isObject(table) ? table : {}
+  } = isRecord(table) ? table : {}
   const [unsupported] = Object.keys(rest)
   if (unsupported !== undefined)
     throw new Error(
@@ -31,7 +31,7 @@ function redirectsOf(table: unknown): Redirect[] {
     )
   if (typeof from !== 'string' || typeof to !== 'string') throw new Error('needs "from" and "to"')
   if (typeof force !== 'boolean') throw new Error('"force" must be true or false')
-  if (!isObject(query)) throw new Error('"query" must be a table such as {id = ":id"}')
+  if (!isRecord(query)) throw new Error('"query" must be a table such as {id = ":id"}')
 
   const parameters = Object.entries(query).map(([name, value]) => `${name}=${value}`)
   return netlifyRedirects([from, ...parameters, to, `${status}${force ? '!' : ''}`])

@@ -211,15 +211,12 @@ export function readRedirectMap(text: string): ParsedFile {
     ),
   )
 
-  const notes = [
-    ...(seesQuery
-      ? [
-          'an imported path without a query also matches requests that have a query; in a map of $request_uri it did not',
-        ]
-      : []),
-    ...(others.length > 0
-      ? [`ignored the redirects outside the map: ${others.slice(0, 10).join('; ')}`]
-      : []),
-  ]
+  const notes: string[] = []
+  if (seesQuery)
+    notes.push(
+      'an imported path without a query also matches requests that have a query; in a map of $request_uri it did not',
+    )
+  if (others.length > 0)
+    notes.push(`ignored the redirects outside the map: ${others.slice(0, 10).join('; ')}`)
   return { lines, notes }
 }

@@ -16,6 +16,7 @@ import {
   parseRedirectStatus,
   quoted,
   type Redirect,
+  refuseEscapesAndQuery,
   toExactPattern,
   tryConvertLine,
 } from './redirect.ts'
@@ -56,11 +57,7 @@ function rewriteRedirects([pattern = '', url = '', flag, extra]: readonly string
   if (!isRedirect || extra !== undefined)
     throw new Error('a rewrite without "permanent" or "redirect" at its end is not a redirect')
 
-  const [unmatchable] = /%[\da-f]{2}|\\\?/i.exec(pattern) ?? []
-  if (unmatchable !== undefined)
-    throw new Error(
-      `${quoted(pattern)} never matches in nginx because of ${unmatchable}: nginx compares the decoded path without its query. Correct or remove this rule`,
-    )
+  refuseEscapesAndQuery(pattern, /\\\?/, 'nginx')
 
   const { source, names, ignoreCase } = fromPcre(pattern)
 

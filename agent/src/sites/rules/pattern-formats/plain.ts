@@ -44,32 +44,20 @@ export const COMMON_COLUMN_TESTS = {
 type CommonRow = Row<keyof typeof COMMON_COLUMNS | 'from'>
 
 /** Words that say whether a row is enabled. */
-const IS_ENABLED_BY_WORD = new Map([
-  ...['active', 'enabled', 'publish', 'published', 'live', 'on'].map(word => [word, true] as const),
-  ...[
-    'inactive',
-    'disabled',
-    'deactivated',
-    'expired',
-    'archived',
-    'removed',
-    'unpublished',
-    'draft',
-    'trash',
-    'trashed',
-    'deleted',
-    'paused',
-    'off',
-  ].map(word => [word, false] as const),
-])
+const ENABLED_WORD = /^(?:active|enabled|publish|published|live|on)$/i
+const DISABLED_WORD =
+  /^(?:inactive|disabled|deactivated|expired|archived|removed|unpublished|draft|trash|trashed|deleted|paused|off)$/i
+
+function isStateWord(text: string): boolean {
+  return ENABLED_WORD.test(text) || DISABLED_WORD.test(text)
+}
 
 export function isSwitchedOff(row: CommonRow): boolean {
   if (!row.has('enabled')) return row.flag('disabled')
   if (row.text('enabled') === '') throw row.refusal('enabled', 'is neither true nor false')
-  return (
-    !(IS_ENABLED_BY_WORD.get(row.text('enabled').toLowerCase()) ?? row.flag('enabled')) ||
-    row.flag('disabled')
-  )
+  const word = row.text('enabled')
+  const isEnabled = isStateWord(word) ? ENABLED_WORD.test(word) : row.flag('enabled')
+  return !isEnabled || row.flag('disabled')
 }
 
 /**
@@ -122,15 +110,11 @@ function statusIn(row: Row<(typeof MIXED_ROLES)[number] | 'permanent'>): number 
     const text = row.text(role)
     // `normalizeCsvTitle` puts a text into lower case, and drops spaces, `_` and `-`.
     const word = normalizeCsvTitle(row.text(role))
-    if (/^(?:|url|redirect|exact|plain|regexp?)$/.test(word) || IS_ENABLED_BY_WORD.has(word))
-      continue
+    if (/^(?:|url|redirect|exact|plain|regexp?)$/.test(word) || isStateWord(word)) continue
 
     // A column `type` or `state` may also hold a label without any effect, such as `campaign`.
-    if (
-      /^(?:type|state)$/.test(row.titleOf(role)) &&
-      !parseStatusCode(text) &&
-      !MATCH_TYPE.test(word)
-    ) {
+    const mayBeLabel = /^(?:type|state)$/.test(row.titleOf(role))
+    if (mayBeLabel && !parseStatusCode(text) && !MATCH_TYPE.test(word)) {
       row.ignore(role)
       continue
     }
@@ -166,16 +150,11 @@ function ownCsvFormat(hasTitles: boolean) {
     // A column gets one of these roles only if one of its values passes the role's test.
     holds: { ...COMMON_COLUMN_TESTS, order: value => Number.isInteger(Number(value)) },
     isOff: row =>
-      isSwitchedOff(row) ||
-      MIXED_ROLES.some(role => IS_ENABLED_BY_WORD.get(row.text(role).toLowerCase()) === false),
+      isSwitchedOff(row) || MIXED_ROLES.some(role => DISABLED_WORD.test(row.text(role))),
     read(row) {
       const note = row.text('reason')
-      if (
-        !hasTitles &&
-        (LOOKS_LIKE_FLAG.test(note) ||
-          IS_ENABLED_BY_WORD.has(note.toLowerCase()) ||
-          parseStatusCode(note))
-      )
+      const isOption = LOOKS_LIKE_FLAG.test(note) || isStateWord(note) || parseStatusCode(note)
+      if (!hasTitles && isOption)
         throw row.refusal('reason', 'is not understood without a header row')
       if (!hasTitles && /^[\d\s.:/T+-]+Z?$/.test(note))
         row.warning = `${quoted(note)} is read as a comment, because the file has no header row`

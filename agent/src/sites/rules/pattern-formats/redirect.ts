@@ -7,6 +7,7 @@
  */
 
 import { messageOf } from '../../../lib/pure/error-message.ts'
+import { escapeRegex } from '../../../lib/pure/escape-regex.ts'
 import { parsePattern } from '../pattern.ts'
 
 export interface Redirect {
@@ -110,10 +111,7 @@ export function parseStatusCode(text: string): number | undefined {
  * Parses the status of a redirect. Returns `otherwise` for an empty text.
  * @throws Error if the text is not a status, or not the status of a redirect
  */
-export function parseRedirectStatus(
-  text: string | undefined,
-  otherwise?: number,
-): number | undefined {
+export function parseRedirectStatus(text?: string, otherwise?: number): number | undefined {
   if (!text) return otherwise
   const code = parseStatusCode(text)
   if (code === undefined) throw new Error(`${quoted(text)} is not a status such as 301 or 302`)
@@ -169,14 +167,9 @@ function percentEncoded(character: string): string {
   return `%${character.charCodeAt(0).toString(16).toUpperCase()}`
 }
 
-/** Returns a regular expression that matches exactly this text. */
-export function escapeForRegex(text: string): string {
-  return text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
-}
-
 /** Returns a regular expression that matches exactly this path, however it is encoded. */
 export function regexForPath(path: string): string {
-  return escapeForRegex(parsePattern(path).text)
+  return escapeRegex(parsePattern(path).text)
 }
 
 /**
@@ -243,4 +236,17 @@ export function regexForQuery(
 export function withWholeQuery(redirect: Redirect): Redirect {
   const to = redirect.to.replace(/^[^#]*/, url => `${url}${url.includes('?') ? '&' : '?'}$1`)
   return { ...redirect, from: `${redirect.from}(.*)`, to }
+}
+
+/**
+ * Throws if a source has percent escapes or a query. Such a source never matches in Apache or nginx, which
+ * compare the decoded path.
+ * @param query matches the start of a query in this source's syntax
+ */
+export function refuseEscapesAndQuery(source: string, query: RegExp, tool: string): void {
+  const [found] = /%[\da-f]{2}/i.exec(source) ?? query.exec(source) ?? []
+  if (found !== undefined)
+    throw new Error(
+      `${quoted(source)} never matches in ${tool} because of ${found}: ${tool} compares the decoded path without its query. Correct or remove this rule`,
+    )
 }

@@ -14,7 +14,8 @@ import { requireUniqueKeys } from '../../../lib/pure/json-loss.ts'
 import { requireShallowJson } from '../../../lib/pure/nesting.ts'
 import { mayBeHost, mayBeSwitch, mayBeTime } from '../../changes/cli/cell-values.ts'
 import { findTitles, normalizeCsvTitle, readCsvRecords } from '../../changes/cli/input.ts'
-import { parseStatusCode, quoted } from './redirect.ts'
+import { isRecord } from '../../model/sites/options/value-types.ts'
+import { parseRedirectStatus, parseStatusCode, quoted } from './redirect.ts'
 
 export interface SheetRow {
   /** The row's position for messages, such as `line 7`. */
@@ -69,10 +70,6 @@ export async function readCsv(text: string, sourceTitle: RegExp): Promise<Sheet>
   return { titles, rows, isCsv: true }
 }
 
-export function isObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
-}
-
 /** Throws for invalid JSON, with the line number if the parser reports a position. */
 function checkJson(text: string): void {
   try {
@@ -106,7 +103,7 @@ export function parseJson(text: string): { json: unknown; lines: WeakMap<object,
   const lines = new WeakMap<object, number>()
   let next = 0
   const json: unknown = JSON.parse(text, (_, value: unknown) => {
-    if (isObject(value)) lines.set(value, ended[next++] ?? 0)
+    if (isRecord(value)) lines.set(value, ended[next++] ?? 0)
     return value
   })
   return { json, lines }
@@ -114,7 +111,7 @@ export function parseJson(text: string): { json: unknown; lines: WeakMap<object,
 
 /** Flattens a JSON value into titles and cells. */
 function* fieldsOf(value: unknown, title: string): Generator<[title: string, cell: string]> {
-  if (isObject(value)) {
+  if (isRecord(value)) {
     for (const [name, inner] of Object.entries(value))
       yield* fieldsOf(inner, title ? `${title}.${name}` : name)
   } else if (Array.isArray(value)) yield [title, value.length === 0 ? '' : JSON.stringify(value)]
@@ -125,7 +122,7 @@ function* fieldsOf(value: unknown, title: string): Generator<[title: string, cel
 export function jsonToSheet(entries: readonly unknown[], lines: WeakMap<object, number>): Sheet {
   const columns = new Map<string, number>()
   const rows = entries.map((entry, index): SheetRow => {
-    if (!isObject(entry))
+    if (!isRecord(entry))
       return { place: `entry ${index + 1}`, cells: [], fault: 'must be an object' }
     const cells: string[] = []
     for (const [title, cell] of fieldsOf(entry, '')) {
@@ -219,6 +216,11 @@ export class Row<Role extends string> {
     if (/^(?:1(?:[.,]0+)?|true|yes|y|on|wahr|vrai|verdadero)$/i.test(text)) return true
     if (/^(?:0(?:[.,]0+)?|false|no|n|off|falsch|faux|falso)$/i.test(text)) return false
     throw this.refusal(role, 'is neither true nor false')
+  }
+
+  /** Reads a cell as the status of a redirect, or throws. An empty cell gives `otherwise`. */
+  status(role: Role, otherwise?: number): number | undefined {
+    return parseRedirectStatus(this.text(role), otherwise)
   }
 
   /** Reads a cell as a whole number, or throws. An empty cell gives 0. */

@@ -7,9 +7,10 @@
  *     target    /news/:year/:splat     becomes    /news/$1/$2
  */
 
+import { escapeRegex } from '../../../lib/pure/escape-regex.ts'
 import { fromPcre } from '../../../lib/pure/pcre.ts'
 import { captureReference } from './expressions.ts'
-import { escapeForRegex, quoted, regexForPath } from './redirect.ts'
+import { quoted, regexForPath } from './redirect.ts'
 
 export interface Template {
   /** The regular expression, without anchors. */
@@ -81,7 +82,7 @@ function convertParameter(found: string): Placeholder {
       `${quoted(found)} has a capture within a capture, which is not supported; write the inner group as (?:…)`,
     )
 
-  const escapedSeparator = escapeForRegex(separator)
+  const escapedSeparator = escapeRegex(separator)
   const single = customPattern ?? (separator === '.' ? '[^/.]+' : '[^/]+')
   const isSegments = customPattern === undefined && separator === '/'
   const repeated = isSegments ? '.*[^/]' : `(?:${single})(?:${escapedSeparator}(?:${single}))*`
@@ -95,7 +96,7 @@ export function vercelTemplate(path: string): Template {
     path,
     new RegExp(String.raw`\\.|\{/\}\?|${PARAMETER}|[{}?*+()]`, 'g'),
     found => {
-      if (found.startsWith('\\')) return [escapeForRegex(found.slice(1))]
+      if (found.startsWith('\\')) return [escapeRegex(found.slice(1))]
       if (found === '{/}?') return ['/?']
       if (found.length === 1) throw new Error(`the ${found} in ${quoted(path)} is not supported`)
       return convertParameter(found)

@@ -10,6 +10,7 @@
  * a lower `rank` is tried first. `withEitherSlash` makes a redirect match both `/a` and `/a/`.
  */
 
+import { escapeRegex } from '../../../lib/pure/escape-regex.ts'
 import { fromPcre } from '../../../lib/pure/pcre.ts'
 import {
   captureUnmatchedText,
@@ -21,9 +22,7 @@ import {
 } from './expressions.ts'
 import {
   dropQueryIfTargetHasOne,
-  escapeForRegex,
   isUrl,
-  parseRedirectStatus,
   type Redirect,
   regexForPath,
   regexForQuery,
@@ -83,7 +82,7 @@ export const REDIRECTION_CSV = tableFormat({
     row.choice('match', { '': true, url: true })
     const from = row.text('from')
     const target = row.text('to')
-    const status = parseRedirectStatus(row.text('status'))
+    const status = row.status('status')
     if (target === '/unknown')
       throw new Error(
         'the target /unknown stands for a condition, such as a cookie, which is not supported',
@@ -137,7 +136,7 @@ function convertPathRow(given: Redirect, mode: QueryMode, eitherSlash: boolean):
   const isSlashOptional = eitherSlash && path !== '/' && ![bare, `${bare}/`].includes(given.to)
   const start = `${origin}~^${isSlashOptional ? `${regexForPath(bare)}/?` : regexForPath(path)}`
   if (query === '') return [{ ...given, from: `${start}\\??$` }]
-  const parameters = query.slice(1).split('&').map(escapeForRegex)
+  const parameters = query.slice(1).split('&').map(escapeRegex)
   // `regexForQuery` matches these parameters in any order, with further ones allowed or refused.
   const withParameters = {
     ...given,
@@ -178,7 +177,7 @@ export const REDIRECTION_JSON = tableFormat({
     row.choice('action', ACTIONS)
     const base = {
       to: row.text('to') || row.text('otherTo'),
-      status: parseRedirectStatus(row.text('status')),
+      status: row.status('status'),
       ignoreCase: row.flag('ignoreCase'),
       reason: row.text('title'),
       rank: [row.number('position')],
@@ -204,7 +203,7 @@ export const YOAST = tableFormat({
   columns: { from: /^origin$/, to: /^target$/, status: /^type$/, format: /^format$/ },
   read(row) {
     const base = {
-      status: parseRedirectStatus(row.text('status')),
+      status: row.status('status'),
       to: withLeadingSlash(row.text('to')),
     }
     if (!row.choice('format', { '': false, plain: false, regex: true }))
@@ -243,7 +242,7 @@ export const RANK_MATH = tableFormat({
   isOff: row => row.choice('state', { '': false, active: false, inactive: true, trashed: true }),
   read(row) {
     const base = {
-      status: parseRedirectStatus(row.text('status')),
+      status: row.status('status'),
       to: withLeadingSlash(row.text('to')),
     }
     const ignoreCase = row.choice('ignore', { '': false, case: true })
@@ -260,18 +259,12 @@ export const RANK_MATH = tableFormat({
       end: () => [{ ...base, from: `~${escapedText()}/?$` }],
       regex() {
         const expression = fromPcre(text.replace(/^\^\/\??/, '^'))
-        const { source, to } = captureUnmatchedText(
-          expression,
-          withDollarCaptures(row.text('to')),
-          '/',
-        )
+        const target = withDollarCaptures(row.text('to'))
+        const { source, to } = captureUnmatchedText(expression, target, '/')
         // `redirectsForRegex` turns a simple regular expression into an exact or prefix pattern,
         // and `''` stands for every host.
-        return redirectsForRegex('', withOptionalFinalSlash(source), {
-          ...base,
-          to,
-          ignoreCase: expression.ignoreCase,
-        })
+        const redirect = { ...base, to, ignoreCase: expression.ignoreCase }
+        return redirectsForRegex('', withOptionalFinalSlash(source), redirect)
       },
     })()
   },
@@ -300,7 +293,7 @@ export const SAFE_REDIRECT_MANAGER = tableFormat({
       trash: true,
     }),
   read(row) {
-    const status = parseRedirectStatus(row.text('status'), 302)
+    const status = row.status('status', 302)
     const from = row.text('from')
     const given = withLeadingSlash(row.text('to'))
     if (row.flag('https') && !isUrl(given)) throw row.refusal('https', 'needs a target with a host')

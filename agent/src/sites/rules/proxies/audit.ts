@@ -6,6 +6,7 @@
  * one. `rule.from` has their networks, and `rule.header` the header with the client's address.
  */
 
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import type { HostNginx } from '../../../nginx/config/host-nginx.ts'
 import { type Listen, socketKey } from '../../../nginx/config/listen.ts'
 import { allLocations } from '../../../nginx/config/location.ts'
@@ -17,7 +18,7 @@ import {
   named,
   shown,
 } from '../../../nginx/config/syntax.ts'
-import { formatNetwork, parseNetwork } from '../../model/network.ts'
+import { contains, parseNetwork } from '../../model/network.ts'
 import { type Finding, findingAt } from '../../model/rules/findings.ts'
 import { isSameHeader } from './native.ts'
 import { FORWARDED_FOR, PROXY_PROTOCOL, type ProxyRule } from './schema.ts'
@@ -144,19 +145,10 @@ function conflictsWithRule(realIp: RealIp, server: Directive | null, rule: Proxy
   ]
 }
 
-/** Whether the network `outer` contains the network `inner`. */
+/** False if the operator's line has a host name or `unix:` in place of the network `outer`. */
 function covers(outer: string | undefined, inner: string): boolean {
-  try {
-    const { bytes, bits } = parseNetwork(outer ?? '')
-    const network = parseNetwork(inner)
-    const mask = (index: number): number => 0xff00 >> Math.min(8, Math.max(0, bits - 8 * index))
-    const masked = network.bytes.map((byte, index) => byte & mask(index))
-    const isSame = formatNetwork({ bytes: masked, bits }) === formatNetwork({ bytes, bits })
-    return bits <= network.bits && isSame
-  } catch {
-    // The operator's line has a host name or `unix:`, not a network.
-    return false
-  }
+  const network = parsedOrNull(() => parseNetwork(outer ?? ''))
+  return network !== null && contains(network, parseNetwork(inner))
 }
 
 /**

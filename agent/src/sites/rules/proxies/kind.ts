@@ -3,8 +3,10 @@
  * visitor's address (`raft-nginx proxy set`). The fleet has at most one such rule. It becomes lines
  * of nginx's realip module (native.ts), so a change is active only after a reload.
  */
+
 import { hash } from 'node:crypto'
 import { z } from 'zod'
+import { firstLines } from '../../../lib/pure/format.ts'
 import { type RuleKind, wholeCompiler } from '../../model/rules/kind.ts'
 import { proxyFindings } from './audit.ts'
 import { nativeProxies } from './native.ts'
@@ -23,9 +25,8 @@ export const PROXY: RuleKind<ProxyRule> = {
   needsReload: true,
   summary(rule) {
     const { from, header, hostHeader, portHeader } = rule
-    const more = from.length > NETWORKS_SHOWN ? ` and ${from.length - NETWORKS_SHOWN} more` : ''
     return [
-      `${from.slice(0, NETWORKS_SHOWN).join(' ')}${more}: address from ${header}`,
+      `${firstLines(from, NETWORKS_SHOWN).join(' ')}: address from ${header}`,
       // A value with a dash is the name of a header, such as X-Forwarded-Proto.
       `scheme ${schemeSourceOf(rule).includes('-') ? 'from ' : ''}${schemeSourceOf(rule)}`,
       ...(hostHeader ? [`host from ${hostHeader}`] : []),

@@ -7,6 +7,7 @@
  * begins. The start of the exact pattern `/old` is `/old`, and the start of the prefix `/docs/*` is
  * `/docs/`. A rule with an empty host applies to every host.
  */
+import { lowerBound } from '../../../lib/pure/lower-bound.ts'
 import { Tally } from '../../model/rules/kind.ts'
 import type { Pattern } from '../pattern.ts'
 import {
@@ -171,16 +172,4 @@ export class RedirectIndex {
     this.#olderKeys = sortedAndLive(this.#olderKeys.concat(this.#newerKeys))
     this.#newerKeys = []
   }
-}
-
-/** Returns the position of the first key that is not less than `text`, by binary search. */
-function lowerBound(keys: readonly string[], text: string): number {
-  let low = 0
-  let high = keys.length
-  while (low < high) {
-    const middle = (low + high) >>> 1
-    if ((keys[middle] as string) < text) low = middle + 1
-    else high = middle
-  }
-  return low
 }

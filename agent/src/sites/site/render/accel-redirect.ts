@@ -9,10 +9,11 @@
 import {
   comment,
   directive,
-  ifBlock,
+  returnIf,
   type Statements,
   when,
 } from '../../compiler/output/directives.ts'
+import type { Statement } from '../../model/rules/directives.ts'
 import { isProxied } from '../../model/sites/machines.ts'
 import type { SiteScope } from './context.ts'
 
@@ -21,7 +22,7 @@ import type { SiteScope } from './context.ts'
  * location, so nginx would look for that file in the `root` of the operator's `http {}`.
  */
 export function emptyServerRoot(scope: SiteScope): Statements {
-  return when<Statements[number]>(
+  return when<Statement>(
     hasBackends(scope),
     comment('An X-Accel-Redirect that matches no location must find no file.'),
     directive('root', '/dev/null'),
@@ -34,10 +35,10 @@ export function emptyServerRoot(scope: SiteScope): Statements {
  * location by X-Accel-Redirect.
  */
 export function accelRedirectGuard(scope: SiteScope): Statements {
-  return when<Statements[number]>(
+  return when<Statement>(
     hasBackends(scope),
     comment('A backend must not send a request here by name.'),
-    ifBlock(['$upstream_http_x_accel_redirect', '~', '^[^/]'], [directive('return', 404)]),
+    returnIf(404, '$upstream_http_x_accel_redirect', '~', '^[^/]'),
   )
 }
 

@@ -17,28 +17,19 @@
  */
 
 import { TOKEN_PARAMETER } from '../../../types/visitors.ts'
-import {
-  directive,
-  entry,
-  ifBlock,
-  type Statements,
-  set,
-  when,
-} from '../../compiler/output/directives.ts'
+import { directive, entry, type Statements, when } from '../../compiler/output/directives.ts'
 import { template, type Value, variable, verbatim } from '../../compiler/output/values.ts'
 import { accessMachineOf } from '../../model/sites/machines.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
 import { includeSnippet, type SiteScope } from './context.ts'
 import { COMBINED, jsonFormat, type Lookup } from './log-formats.ts'
-import { digestNamedMap, settableVariable } from './variables.ts'
+import { declareVariables, digestNamedMap, settableVariable } from './variables.ts'
 
 /**
  * Each location that handles the request appends one digit to this variable: 1 if the location
  * allows logging the query, and 0 if not.
  */
 const QUERY_FLAGS = settableVariable('rn_log_query')
-/** This variable is always empty, so a block `if ($rn_never)` never runs. */
-const NEVER = settableVariable('rn_never')
 /** Matches a variable in a log format, with or without braces. */
 const VARIABLE = /\$(?:\{(\w+)\}|(\w+))/g
 /** Matches the names of nginx's variables that hold a URL, which may end in a query. */
@@ -80,27 +71,18 @@ function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
   if (hidden === '' && (hasTraffic || !hasOwnLog))
     return when(hasTraffic, includeSnippet('traffic'))
 
-  const lines = operatorLogs.logs.map(({ target, format, condition }, index) =>
-    directive(
-      'access_log',
-      verbatim(target),
-      logFormat(
-        `${cacheZone}_copy${index}${hidden}`,
-        (format ?? [COMBINED]).map((word, _, [first = '']) =>
-          withoutHidden(scope, word, /^escape=(?:json|none)$/.test(first) ? '' : '-'),
-        ),
-      ),
-      ...when(condition, verbatim(`if=${condition}`)),
-    ),
-  )
+  const lines = operatorLogs.logs.map(({ target, format, condition }, index) => {
+    const words = format ?? [COMBINED]
+    const missing = /^escape=(?:json|none)$/.test(words[0] ?? '') ? '' : '-'
+    const copies = words.map(word => withoutHidden(scope, word, missing))
+    const copy = logFormat(`${cacheZone}_copy${index}${hidden}`, copies)
+    const test = when(condition, verbatim(`if=${condition}`))
+    return directive('access_log', verbatim(target), copy, ...test)
+  })
 
-  // The copied formats may use variables that the operator defines. If the operator later deleted
-  // such a variable, nginx would not start. So the site declares each variable too, by a `set`
-  // inside an `if` that is never true.
-  const declarations = operatorLogs.variables.map(name => set(name, ''))
   return [
     ...lines,
-    ...when(declarations.length > 0, ifBlock([NEVER], declarations)),
+    ...declareVariables(operatorLogs.variables),
     // Unlike traffic.conf, this snippet has only the traffic logs, and not the operator's.
     ...when(hasTraffic, includeSnippet('traffic-only')),
     ...when(!hasTraffic && !hasOwnLog && lines.length === 0, directive('access_log', 'off')),

@@ -4,6 +4,7 @@
  * redirect, such as that to an index file. The agent puts the status and the body of a refusal, and
  * the headers about rate limits, into headers of its response. Scripts pass them on to the visitor.
  */
+
 import {
   FIELDS_HEADER,
   RATES_HEADER,
@@ -16,6 +17,7 @@ import {
   entry,
   ifBlock,
   map,
+  returnIf,
   type Statements,
   VOLATILE,
   when,
@@ -25,7 +27,7 @@ import { accessMachineOf, type MachineRoute } from '../../model/sites/machines.t
 import type { SiteScope } from './context.ts'
 import { agentHeaders, passToAgent } from './machines.ts'
 import { type Header, setHeaders } from './request-headers.ts'
-import { digestNamedMap, namedMap, settableVariable } from './variables.ts'
+import { digestNamedMap, namedMap, responseHeader, settableVariable } from './variables.ts'
 
 /** The location that was asked last, and its status. */
 const VERDICT = settableVariable('rn_auth_last')
@@ -39,10 +41,6 @@ const SHOW_RATES = variable('rn_auth_show', [
   directive('js_set', '$rn_add_rates', 'raft_site.more.variables.showRates'),
   map(RATES, 'rn_auth_show', [entry('', ''), entry('default', '$rn_add_rates')]),
 ])
-
-export function responseHeader(name: string): Value {
-  return variable(`upstream_http_${name.toLowerCase().replaceAll('-', '_')}`)
-}
 
 /** Returns the header of the module's response, or `saved` if the module was not asked again. */
 export function headerOrSaved(name: string, saved: Value): Value {
@@ -75,7 +73,7 @@ export function askMachine(
 ): Statements {
   return [
     comment('The module has admitted this request before an internal redirect.'),
-    ifBlock([VERDICT, '~', verbatim(`^${asked} 2`)], [directive('return', 204)]),
+    returnIf(204, VERDICT, '~', verbatim(`^${asked} 2`)),
     ...setHeaders('proxy', [
       ['Host', variable('host')],
       ...headers,

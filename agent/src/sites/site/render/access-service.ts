@@ -6,14 +6,15 @@
  * internal location for each service, which sends the subrequest, and the location `@sign-in`,
  * which redirects a visitor to the login page after a 401.
  */
+
 import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
 import {
   comment,
   directive,
   entry,
-  ifBlock,
   location,
+  returnIf,
   type Statements,
   set,
   when,
@@ -28,7 +29,6 @@ import {
   asksMachine,
   headerOrSaved,
   preferErrorPages,
-  responseHeader,
   saveVerdict,
 } from './access-machine.ts'
 import { tlsDirectives } from './backend-tls.ts'
@@ -44,7 +44,7 @@ import {
   REMOVED,
   setHeaders,
 } from './request-headers.ts'
-import { namedMap, settableVariable } from './variables.ts'
+import { namedMap, responseHeader, settableVariable } from './variables.ts'
 
 type Service = NonNullable<NonNullable<SiteLocation['access']>['service']>
 
@@ -73,7 +73,7 @@ const NO_CHECKS = [
  */
 const SIGN_IN_DIRECTIVES = [
   comment('Redirects to the URL in $rn_al. After a "+", the script appends the original URL.'),
-  ifBlock(['$rn_al', '=', ''], [directive('return', 401)]),
+  returnIf(401, '$rn_al', '=', ''),
   // `$raft_rule` tells the logs what has stopped the request.
   set('raft_rule', 'auth'),
   ...NO_CHECKS,

@@ -40,7 +40,7 @@ export function accessDirectives(
   ]
 }
 
-function addressList({ allow, deny = [], satisfy }: Access = {}): Statements {
+export function addressList({ allow, deny = [], satisfy }: Access = {}): Statements {
   const denied = deny.map(network => directive('deny', verbatim(network)))
   if (satisfy === 'any') return [...denied, directive('allow', 'all')]
   return [

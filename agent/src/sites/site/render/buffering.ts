@@ -9,7 +9,7 @@ import {
   comment,
   directive,
   entry,
-  ifBlock,
+  returnIf,
   type Statement,
   type Statements,
   when,
@@ -55,10 +55,7 @@ export function requiresContentLength(location: SiteLocation): boolean {
 }
 
 export function lengthGuard(location: SiteLocation): Statements {
-  return when(
-    requiresContentLength(location),
-    ifBlock([HAS_UNKNOWN_LENGTH], [directive('return', 411)]),
-  )
+  return when(requiresContentLength(location), returnIf(411, HAS_UNKNOWN_LENGTH))
 }
 
 /**

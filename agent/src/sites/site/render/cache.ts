@@ -20,6 +20,7 @@
  * A visitor must never get a response that was made for another visitor's credentials, or the
  * anonymous response in place of their own.
  */
+
 import { hash } from 'node:crypto'
 import {
   comment,
@@ -44,13 +45,13 @@ import { usesCgi } from '../../model/sites/php.ts'
 import { cacheBytesOf } from './cache-zones.ts'
 import { errorPageVariables } from './changed-path.ts'
 import { certificateCredentials } from './client-certificates.ts'
-import type { SiteContext, SiteScope } from './context.ts'
+import { override, passHeader, type SiteScope } from './context.ts'
 import { PROXY_HOST } from './host-header.ts'
 import { type NginxModule, nginxModuleOf } from './protocols.ts'
 import { breaksStreaming } from './proxy.ts'
 import { identityVariable } from './request-headers.ts'
 import { diskShareBytes } from './temporary-files.ts'
-import { namedMap, settableVariable } from './variables.ts'
+import { namedMap, responseHeader, settableVariable } from './variables.ts'
 
 /** The largest cacheable response is the site's share of the disk divided by this number. */
 const RESPONSES_PER_DISK_SHARE = 8
@@ -141,7 +142,6 @@ export function cachingModules(locations: readonly SiteLocation[]): NginxModule[
 /** Returns the cache directives of a location, or none if it uses no cache. */
 export function cacheDirectives(location: SiteLocation, scope: SiteScope): Statements {
   if (!usesCache(location)) return []
-  const { inherited } = scope
   const { access, cacheShared } = location
   const module = nginxModuleOf(location)
   const zone = scope.cacheZoneOf(module)
@@ -181,6 +181,7 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   const method = module === 'proxy' ? '' : template` $request_method`
   const key = template`${concat(internalRedirects)}${credentialsHash}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}${method}`
 
+  const accelRedirect = responseHeader('X-Accel-Redirect')
   const authorization = when(!cacheShared, variable('http_authorization'))
   const reasonsNotToStore = [
     ...authorization,
@@ -193,18 +194,17 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
     comment('Requests with credentials have entries of their own, and only for public responses.'),
     set(CREDENTIALS, verbatim(credentials)),
     comment('What a backend has chosen by X-Accel-Redirect is not stored.'),
-    directive(
-      'set',
-      ACCEL_REDIRECTED,
-      template`${ACCEL_REDIRECTED}$upstream_http_x_accel_redirect`,
-    ),
+    directive('set', ACCEL_REDIRECTED, template`${ACCEL_REDIRECTED}${accelRedirect}`),
     directive(`${module}_buffering`, 'on'),
     directive(`${module}_cache`, verbatim(zone)),
     comment('A purge changes $raft_cache_generation. $rn_fa is the host from a trusted proxy.'),
     directive(`${module}_cache_key`, key),
     ...(time === null ? [] : [directive(`${module}_cache_valid`, verbatim(time))]),
-    ...inheritedCacheOverrides(module, inherited, time !== null),
-    ...ageDirectives(module, inherited),
+    ...inheritedCacheOverrides(module, scope, time !== null),
+    // nginx sends no `Age`, so clients need the backend's `Date` (RFC 9111, 4.2.3). After a
+    // revalidation with 304, nginx would keep the old `Date`.
+    ...passHeader(module, 'Date', scope),
+    ...override(scope, `${module}_cache_revalidate`, 'off'),
     // `$raft_cache_tags` is read here only so that its njs script runs, and records the response's
     // tags for purges.
     directive(`${module}_no_cache`, ...reasonsNotToStore, '$raft_cache_tags'),
@@ -273,52 +273,27 @@ export function withoutCache(location: ResolvedLocation): ResolvedLocation {
 }
 
 /**
- * Returns the lines that let clients tell the age of a cached response. nginx sends no `Age`, so
- * clients need the backend's `Date` (RFC 9111, 4.2.3). Revalidation is turned off, because after a
- * 304 nginx would keep the old headers, with the old `Date`.
- */
-function ageDirectives(module: NginxModule, inherited: SiteContext['inherited']): Statements {
-  const passed = new Set(['Date', ...(inherited.get(`${module}_pass_header`) ?? [])])
-  return [
-    ...[...passed].map(name => directive(`${module}_pass_header`, verbatim(name))),
-    ...when(
-      inherited.has(`${module}_cache_revalidate`),
-      directive(`${module}_cache_revalidate`, 'off'),
-    ),
-  ]
-}
-
-/**
  * Overrides those cache directives of the operator's `http {}` that would make nginx store a
  * personal response, or store a response under the wrong key.
  * @param hasTime true if the location has a `*_cache_valid` line of its own
  */
 function inheritedCacheOverrides(
   module: NginxModule,
-  inherited: SiteContext['inherited'],
+  scope: SiteScope,
   hasTime: boolean,
 ): Statements {
-  const ignored = inherited.get(`${module}_ignore_headers`) ?? []
+  const ignored = scope.inherited.get(`${module}_ignore_headers`) ?? []
   const stillIgnored = ignored.filter(name => !DECIDING_HEADERS.test(name))
   // `*_ignore_headers` needs at least one argument. X-Accel-Charset serves as a harmless one.
   const names = stillIgnored.length > 0 ? stillIgnored : ['X-Accel-Charset']
   return [
-    ...when(
-      !hasTime && inherited.has(`${module}_cache_valid`),
-      directive(`${module}_cache_valid`, 'any', 0),
-    ),
+    ...when(!hasTime, ...override(scope, `${module}_cache_valid`, 'any', '0')),
     ...when(
       stillIgnored.length < ignored.length,
       directive(`${module}_ignore_headers`, ...names.map(verbatim)),
     ),
-    ...when(
-      inherited.has(`${module}_cache_methods`),
-      directive(`${module}_cache_methods`, 'GET', 'HEAD'),
-    ),
-    ...when(
-      inherited.has(`${module}_cache_convert_head`),
-      directive(`${module}_cache_convert_head`, 'on'),
-    ),
+    ...override(scope, `${module}_cache_methods`, 'GET', 'HEAD'),
+    ...override(scope, `${module}_cache_convert_head`, 'on'),
   ]
 }
 

@@ -7,11 +7,11 @@
  * `HTTP_`. If the site sets a parameter of the same name, nginx drops the visitor's header, whether
  * the header is spelled with `-` or `_`.
  */
+
 import {
   comment,
   directive,
   entry,
-  map,
   type Statements,
   sharedFile,
   when,
@@ -23,6 +23,7 @@ import { headerParam, runsPhp } from '../../model/sites/php.ts'
 import { requestTarget } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { nginxModuleOf } from './protocols.ts'
+import { namedMap } from './variables.ts'
 
 type Param = readonly [name: string, value: Value]
 
@@ -38,20 +39,16 @@ const NONE = text('')
 /** These parameters are omitted when empty, because applications treat an empty one as set. */
 const OPTIONAL = /^(?:HTTPS$|HTTP_|PATH_INFO$|REMOTE_(?:PORT|USER)$)/
 
-const HTTPS = variable('rn_cgi_https', [
-  map('$raft_scheme', 'rn_cgi_https', [entry('https', 'on')]),
-])
+const HTTPS = namedMap('rn_cgi_https', variable('raft_scheme'), [entry('https', 'on')])
 /**
  * The port that the visitor has used. `$server_port` would be wrong behind a proxy or in a
  * container, where nginx listens on another port.
  */
-const PORT = variable('rn_cgi_port', [
-  map('$raft_scheme:$http_host', 'rn_cgi_port', [
-    comment('The port that the visitor has used.'),
-    entry(String.raw`~^\w+:.*:(\d{1,5})$`, '$1'),
-    entry('~^https:', 443),
-    entry('default', 80),
-  ]),
+const PORT = namedMap('rn_cgi_port', template`$raft_scheme:$http_host`, [
+  comment('The port that the visitor has used.'),
+  entry(String.raw`~^\w+:.*:(\d{1,5})$`, '$1'),
+  entry('~^https:', 443),
+  entry('default', 80),
 ])
 
 const REQUEST_PARAMS: readonly Param[] = [

@@ -5,9 +5,10 @@
  *
  * `scope.inherited` has the directives of the operator's `http {}`.
  */
+
 import { directive, type Statements, when } from '../../compiler/output/directives.ts'
 import { responseBuffers } from './buffers.ts'
-import type { SiteScope } from './context.ts'
+import { override, type SiteScope } from './context.ts'
 import { nginxModuleOf } from './protocols.ts'
 
 const MODULES = ['fastcgi', 'uwsgi'] as const
@@ -25,9 +26,6 @@ export function cgiDefaults(scope: SiteScope): Statements {
     ...responseBuffers(module, scope),
     // The operator's `http {}` may allow invalid header names. The site forbids them again, because
     // PHP would read a visitor's header X.Real.IP as X-Real-IP.
-    ...when(
-      module === 'fastcgi' && scope.inherited.has('ignore_invalid_headers'),
-      directive('ignore_invalid_headers', 'on'),
-    ),
+    ...when(module === 'fastcgi', ...override(scope, 'ignore_invalid_headers', 'on')),
   ])
 }

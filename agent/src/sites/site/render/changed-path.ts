@@ -8,31 +8,28 @@
  *
  * A `map` without entries only declares its variable, so that `set` can change it.
  */
+
 import {
   directive,
   entry,
-  map,
   type Statements,
   VOLATILE,
   when,
 } from '../../compiler/output/directives.ts'
 import { text, type Value, variable } from '../../compiler/output/values.ts'
 import type { SiteScope } from './context.ts'
+import { namedMap, settableVariable } from './variables.ts'
 
 /** This variable is `rewrite` or `error` once the path has changed, and empty before. */
-const CAUSE = variable('rn_rewritten', [map('', 'rn_rewritten', [])])
+const CAUSE = settableVariable('rn_rewritten')
 
-const IS_ERROR_PAGE = variable('rn_is_err_page', [
-  map(CAUSE, 'rn_is_err_page', [VOLATILE, entry('error', 1)]),
-])
+const IS_ERROR_PAGE = namedMap('rn_is_err_page', CAUSE, [VOLATILE, entry('error', 1)])
 
 /** The path of the error page while nginx fetches one, and otherwise `$request_uri`. */
-const REQUEST_URI_OR_PAGE = variable('rn_request_uri', [
-  map(IS_ERROR_PAGE, 'rn_request_uri', [
-    VOLATILE,
-    entry('1', '$uri'),
-    entry('default', '$request_uri'),
-  ]),
+const REQUEST_URI_OR_PAGE = namedMap('rn_request_uri', IS_ERROR_PAGE, [
+  VOLATILE,
+  entry('1', '$uri'),
+  entry('default', '$request_uri'),
 ])
 
 /**

@@ -11,18 +11,20 @@
  * What must never happen: a site accepts a certificate that other roots have verified; a request
  * without a certificate reaches a location of a site that requires one.
  */
+
 import {
   comment,
   directive,
   entry,
   ifBlock,
-  map,
+  returnIf,
   type Statements,
   set,
   when,
 } from '../../compiler/output/directives.ts'
-import { type Value, variable, verbatim } from '../../compiler/output/values.ts'
+import { template, type Value, variable, verbatim } from '../../compiler/output/values.ts'
 import type { SiteScope } from './context.ts'
+import { namedMap } from './variables.ts'
 
 /** The value of `ssl_verify_depth`. nginx's default of 1 is too low for many CAs. */
 const INTERMEDIATES_MAX = 4
@@ -38,11 +40,10 @@ const ONLY_OUR_CHALLENGES = comment('This keeps unknown ACME challenges from the
  * for a new one
  */
 function foreignCertificate(name: string, reused: string): Value {
-  return variable(name, [
-    map('$ssl_client_verify/$ssl_session_reused/$ssl_server_name/$host', name, [
-      entry(String.raw`~*^SUCCESS/${reused}/([^/]+?)\.?/\1$`, ''),
-      entry('~^SUCCESS/', 1),
-    ]),
+  const subject = template`$ssl_client_verify/$ssl_session_reused/$ssl_server_name/$host`
+  return namedMap(name, subject, [
+    entry(String.raw`~*^SUCCESS/${reused}/([^/]+?)\.?/\1$`, ''),
+    entry('~^SUCCESS/', 1),
   ])
 }
 
@@ -89,7 +90,7 @@ export function foreignCertificateGuard(scope: SiteScope): Statements {
   if (scope.site.clientCertificates === undefined) return []
   return [
     comment('Refuses a client certificate from a TLS session that another server has verified.'),
-    ifBlock([scope.hasSessionCache ? FOREIGN : FOREIGN_OR_RESUMED], [directive('return', 421)]),
+    returnIf(421, scope.hasSessionCache ? FOREIGN : FOREIGN_OR_RESUMED),
     ...when(
       isRequired(scope),
       ifBlock(LACKS_CERTIFICATE, [ONLY_OUR_CHALLENGES, set('rn_ax', 'exempt')]),
@@ -103,7 +104,7 @@ export function foreignCertificateGuard(scope: SiteScope): Statements {
  * because it is skipped if a trusted proxy reports that the visitor has already used HTTPS.
  */
 export function missingCertificateGuard(scope: SiteScope): Statements {
-  return when(isRequired(scope), ifBlock(LACKS_CERTIFICATE, [directive('return', 403)]))
+  return when(isRequired(scope), returnIf(403, ...LACKS_CERTIFICATE))
 }
 
 /** Returns the request headers that tell backends about the visitor's certificate. */

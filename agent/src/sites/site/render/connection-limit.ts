@@ -15,15 +15,14 @@
  * `inherited` has the directives of the operator's `http {}`, and `operatorLimits` has its
  * `limit_conn` lines. `budget` is null for the output of `site show --nginx`.
  */
+
 import { hash } from 'node:crypto'
 import { CONNECTIONS_RESERVE } from '../../../types/visitors.ts'
 import {
   comment,
   directive,
   entry,
-  ifBlock,
   type Statements,
-  set,
   when,
 } from '../../compiler/output/directives.ts'
 import { template, type Value, verbatim } from '../../compiler/output/values.ts'
@@ -36,7 +35,7 @@ import {
 } from '../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../model/sites/locations.ts'
 import { isProxied } from '../../model/sites/machines.ts'
-import type { SiteScope } from './context.ts'
+import { override, type SiteScope } from './context.ts'
 import { uploadLimits } from './temporary-files.ts'
 import { limitZone, namedMap, settableVariable } from './variables.ts'
 
@@ -45,26 +44,22 @@ import { limitZone, namedMap, settableVariable } from './variables.ts'
  * sites, and of different limits, apart.
  */
 const COUNTER_ID = settableVariable('rn_client_key')
-/** This variable is always empty, so a block `if ($rn_never)` never runs. */
-const NEVER = settableVariable('rn_never')
 /** A zone of this size holds about 60,000 keys. Only its used pages take memory. */
-const ZONE_SIZE = '8m'
+function requestZone(name: string, key: Value, note?: string): Value {
+  return limitZone(name, key, '8m', note === undefined ? [] : [comment(note)])
+}
 
-const SITE_ZONE = limitZone('raft_site_requests', template`$pid:$server_name`, ZONE_SIZE, [
-  comment(
-    "Counts a site's open requests in each worker, so that it cannot take all worker_connections.",
-  ),
-])
+const SITE_ZONE = requestZone(
+  'raft_site_requests',
+  template`$pid:$server_name`,
+  "Counts a site's open requests in each worker, so that it cannot take all worker_connections.",
+)
 
-const ADDRESS_ZONE = limitZone(
+const ADDRESS_KEY = template`$pid:$server_name:$binary_remote_addr`
+const ADDRESS_ZONE = requestZone(
   'raft_module_visitors',
-  template`$pid:$server_name:$binary_remote_addr`,
-  ZONE_SIZE,
-  [
-    comment(
-      "Counts an address's open requests to modules, so that it cannot take its site's whole share.",
-    ),
-  ],
+  ADDRESS_KEY,
+  "Counts an address's open requests to state machines, so that it cannot take its site's whole share.",
 )
 
 /**
@@ -75,29 +70,31 @@ const CONNECTION_KEY = namedMap('rn_own_conn', template`$server_protocol:$connec
   entry(String.raw`~^HTTP/2\.0:(?!1$)`, ''),
   entry('default', template`$pid:$server_name`),
 ])
-const CLIENT_CONNECTIONS_ZONE = limitZone('raft_site_clients', CONNECTION_KEY, ZONE_SIZE, [
-  comment(
-    "Counts the requests that also take a client's connection: all but further streams of HTTP/2.",
-  ),
-])
+const CLIENT_CONNECTIONS_ZONE = requestZone(
+  'raft_site_clients',
+  CONNECTION_KEY,
+  "Counts the requests that also take a client's connection: all but further streams of HTTP/2.",
+)
 
 /** Like `CONNECTION_KEY`, but the same for all sites, so that their connections count together. */
 const WORKER_KEY = namedMap('rn_conn_worker', CONNECTION_KEY, [
   entry('', ''),
   entry('default', template`$pid`),
 ])
-const ALL_SITES_ZONE = limitZone('raft_all_proxied', WORKER_KEY, ZONE_SIZE, [
-  comment('Counts those of all sites with backends, so that files and the store keep connections.'),
-])
+const ALL_SITES_ZONE = requestZone(
+  'raft_all_proxied',
+  WORKER_KEY,
+  'Counts those of all sites with backends, so that files and the store keep connections.',
+)
 
 const HTTP3_KEY = namedMap('rn_h3_site', template`$server_protocol`, [
   entry('HTTP/3.0', template`$pid:$server_name`),
 ])
-const HTTP3_ZONE = limitZone('raft_site_http3', HTTP3_KEY, ZONE_SIZE, [
-  comment(
-    'Each stream of HTTP/3 takes a connection, so one request may take eight instead of two.',
-  ),
-])
+const HTTP3_ZONE = requestZone(
+  'raft_site_http3',
+  HTTP3_KEY,
+  'Each stream of HTTP/3 takes a connection, so one request may take eight instead of two.',
+)
 /**
  * HTTP/3 requests may use this fraction of a site's request limit. An HTTP/3 request may take eight
  * of nginx's connections, whereas other requests take two. With one sixth, the site uses at most
@@ -110,15 +107,10 @@ const HTTP3_PART = 1 / 6
  * operator's limits from `http {}`.
  */
 export function connectionLimits(location: ResolvedLocation, scope: SiteScope): Statements {
-  const { inherited, operatorLimits } = scope
-
   // The upload limits must come last. The traffic log relies on that order to tell whether an
   // upload limit or another limit has refused a request.
   const siteLimits = [...requestLimits(location, scope), ...uploadLimits(location, scope)]
-  const dryRunOff = when(
-    inherited.has('limit_conn_dry_run'),
-    directive('limit_conn_dry_run', 'off'),
-  )
+  const dryRunOff = override(scope, 'limit_conn_dry_run', 'off')
 
   // A location has one status for all its limits. The limit for each address needs 429, so the
   // other limits of such a location respond with 429 too.
@@ -126,23 +118,11 @@ export function connectionLimits(location: ResolvedLocation, scope: SiteScope): 
     return [...limitPerAddress(location.connectionsPerClient, scope), ...siteLimits, ...dryRunOff]
 
   if (siteLimits.length === 0) return []
-  const hasOtherStatus = inherited.has('limit_conn_status') && operatorLimits.limits.length === 0
-  return [
-    ...repeatedLimits(scope),
-    ...siteLimits,
-    ...when(hasOtherStatus, directive('limit_conn_status', 503)),
-    ...dryRunOff,
-  ]
-}
-
-/**
- * Declares the variables that the operator's `limit_conn` zones use as keys. Sites copy those
- * zones, so nginx would not start if the operator deleted such a variable. The declarations are in
- * a block that never runs.
- */
-export function declareLimitVariables({ operatorLimits: { variables } }: SiteScope): Statements {
-  const declarations = variables.map(name => set(name, ''))
-  return when(declarations.length > 0, ifBlock([NEVER], declarations))
+  const status = when(
+    scope.operatorLimits.limits.length === 0,
+    ...override(scope, 'limit_conn_status', '503'),
+  )
+  return [...repeatedLimits(scope), ...siteLimits, ...status, ...dryRunOff]
 }
 
 /** Returns the limits that keep the site within its share of a worker's connections. */
@@ -194,11 +174,7 @@ export function limitsForAgent({ site, budget, http3 }: SiteScope): Value {
 function limitPerAddress(limit: number, { names: [id = ''], cacheZone }: SiteScope): Statements {
   // `cacheZone` is only a prefix for names. A file from `site show --nginx` has another prefix than
   // the generated sites, because nginx refuses a second definition of a zone.
-  const zone = limitZone(
-    `${cacheZone}_connections`,
-    template`${COUNTER_ID}$binary_remote_addr`,
-    ZONE_SIZE,
-  )
+  const zone = requestZone(`${cacheZone}_connections`, template`${COUNTER_ID}$binary_remote_addr`)
   return [
     directive('set', COUNTER_ID, verbatim(hash('sha256', `${id} ${limit}`).slice(0, 16))),
     directive('limit_conn', zone, limit),
@@ -212,16 +188,9 @@ function limitPerAddress(limit: number, { names: [id = ''], cacheZone }: SiteSco
  * the operator has deleted a zone.
  */
 function repeatedLimits({ operatorLimits: { limits } }: SiteScope): Statements {
-  return limits.map(({ key, size, count }, index) =>
-    directive('limit_conn', copiedZone(key, size, index), verbatim(count)),
-  )
-}
-
-/**
- * Returns a copy of one of the operator's zones. The name includes a hash of the key, because nginx
- * refuses a reload that gives an existing zone another key.
- */
-function copiedZone(key: string, size: string, position: number): Value {
-  const name = `raft_inherited_${position}_${hash('sha256', key).slice(0, 8)}`
-  return limitZone(name, verbatim(key), size)
+  return limits.map(({ key, size, count }, index) => {
+    // nginx refuses a reload that gives an existing zone another key, so the name has a hash of it.
+    const name = `raft_inherited_${index}_${hash('sha256', key).slice(0, 8)}`
+    return directive('limit_conn', limitZone(name, verbatim(key), size), verbatim(count))
+  })
 }

@@ -6,10 +6,17 @@
  * gateway-sites.ts builds the context for a running gateway, and take-over.ts for the file that
  * `site show --nginx` prints.
  */
+
 import type { OperatorLogs } from '../../compiler/operator/access-logs.ts'
 import type { OperatorLimits } from '../../compiler/operator/connection-limits.ts'
-import { type Directive, include, type Statements } from '../../compiler/output/directives.ts'
-import type { Value } from '../../compiler/output/values.ts'
+import {
+  type Directive,
+  directive,
+  include,
+  type Statements,
+  when,
+} from '../../compiler/output/directives.ts'
+import { type Value, verbatim } from '../../compiler/output/values.ts'
 import type { SiteBudget } from '../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../model/sites/locations.ts'
 import type { Ports } from '../../model/sites/ports.ts'
@@ -119,4 +126,19 @@ export interface SiteScope extends SiteContext {
 /** Returns an `include` for one of the snippets that raft-nginx installs on each host. */
 export function includeSnippet(name: string): Directive {
   return include(`snippets/raft-nginx/${name}.conf`)
+}
+
+/** Returns a line that replaces this directive of the operator's `http {}`, if that has one. */
+export function override(
+  { inherited }: Pick<SiteContext, 'inherited'>,
+  name: string,
+  ...args: readonly string[]
+): Statements {
+  return when(inherited.has(name), directive(name, ...args.map(verbatim)))
+}
+
+/** Returns the lines that pass this header of a backend on. They replace those of `http {}`, so these are repeated. */
+export function passHeader(module: NginxModule, name: string, scope: SiteContext): Statements {
+  const names = new Set([name, ...(scope.inherited.get(`${module}_pass_header`) ?? [])])
+  return [...names].map(each => directive(`${module}_pass_header`, verbatim(each)))
 }

@@ -9,6 +9,7 @@
  * `corsOf` returns the CORS settings of a location, or undefined if it has none. The first of
  * `locations` is the site itself, and the others are its paths.
  */
+
 import {
   comment,
   directive,
@@ -18,6 +19,7 @@ import {
   when,
 } from '../../compiler/output/directives.ts'
 import { template, text, type Value, variable, verbatim } from '../../compiler/output/values.ts'
+import type { Statement } from '../../model/rules/directives.ts'
 import {
   allowsAnyOrigin,
   type Cors,
@@ -79,7 +81,7 @@ export function corsHeaders(location: InheritedSettings, { locations }: SiteScop
  */
 export function siteCors({ locations: [site] }: SiteScope): Statements {
   const cors = corsOf(site)
-  return when<Statements[number]>(
+  return when<Statement>(
     cors,
     comment('The values of the CORS headers, unless a location has set its own.'),
     ifBlock([IS_SET, '=', ''], assignments(cors)),

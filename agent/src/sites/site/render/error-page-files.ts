@@ -14,8 +14,8 @@ import {
   comment,
   type Directive,
   directive,
-  ifBlock,
   location as locationBlock,
+  returnIf,
   type Statements,
 } from '../../compiler/output/directives.ts'
 import { text } from '../../compiler/output/values.ts'
@@ -73,10 +73,8 @@ export class ErrorPageFiles {
     if (!isNeeded || !this.#isFile(page, location) || this.#byPath.size >= LOCATIONS_MAX)
       return page
 
-    this.#byPath.set(
-      path,
-      locationBlock({ exact: path }, this.#contentOf(page, location, skipsAccess)),
-    )
+    const content = this.#contentOf(page, location, skipsAccess)
+    this.#byPath.set(path, locationBlock({ exact: path }, content))
     return path
   }
 
@@ -133,7 +131,7 @@ export class ErrorPageFiles {
       comment('The error page, without the checks that may have refused the request.'),
       directive('internal'),
       // `pathChangeVariable` returns a variable that is `error` while nginx fetches an error page.
-      ifBlock([pathChangeVariable(this.#scope), '!=', 'error'], [directive('return', 404)]),
+      returnIf(404, pathChangeVariable(this.#scope), '!=', 'error'),
       ...this.#settings.of(fileSettings, skipsAccess),
       ...rootDirectives(location),
       directive('try_files', text(page.slice(fileBaseOf(location).length)), text(page)),

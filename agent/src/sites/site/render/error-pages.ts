@@ -11,6 +11,7 @@
  * Retries use `error_page` too, so the site turns `recursive_error_pages` on. `@error-404` turns
  * that directive off again. So if the error page itself fails, nginx sends its built-in page.
  */
+
 import { isDeepStrictEqual } from 'node:util'
 import {
   comment,
@@ -18,12 +19,12 @@ import {
   entry,
   ifBlock,
   location as locationBlock,
-  map,
   type Statements,
   VOLATILE,
   when,
 } from '../../compiler/output/directives.ts'
-import { text, variable, verbatim } from '../../compiler/output/values.ts'
+import { text, verbatim } from '../../compiler/output/values.ts'
+import type { Statement } from '../../model/rules/directives.ts'
 import type { ResolvedLocation } from '../../model/sites/locations.ts'
 import { isProxied } from '../../model/sites/machines.ts'
 import { defaultsOf } from '../../model/sites/options/defaults.ts'
@@ -38,7 +39,7 @@ import {
 } from './error-page-files.ts'
 import { maintenanceErrorPage } from './maintenance.ts'
 import { nginxModuleOf } from './protocols.ts'
-import { digestNamedMap } from './variables.ts'
+import { digestNamedMap, settableVariable } from './variables.ts'
 
 /** A page set: the path of the page for each status. */
 type Pages = Readonly<Record<string, string>>
@@ -47,7 +48,7 @@ type Pages = Readonly<Record<string, string>>
  * This variable holds the number of the request's page set, as an index into `pageSetsOf`. The
  * variable is empty until the request reaches a location.
  */
-const PAGE_SET = variable('rn_error_pages', [map('', 'rn_error_pages', [])])
+const PAGE_SET = settableVariable('rn_error_pages')
 /** A location with a pool retries on these statuses. */
 const RETRIED_STATUSES = ['502', '504']
 /** The statuses with which connection-limit.ts refuses requests. */
@@ -141,14 +142,12 @@ export function errorLocations(scope: SiteScope, settings: LocationSettingsSourc
     const maintenance = status === '503' ? maintenanceErrorPage(scope) : []
     // If a page set has no page for this status, `error_page` names this location once more. The
     // second time, recursion is off, so nginx sends its built-in page.
-    const sendPage = (page: string | undefined): Statements => [
-      directive(
-        'error_page',
-        Number(status),
-        page ? text(files.registerPage(page, status)) : verbatim(errorLocationName(status)),
-      ),
-      fail,
-    ]
+    const sendPage = (page: string | undefined): Statements => {
+      const target = page
+        ? text(files.registerPage(page, status))
+        : verbatim(errorLocationName(status))
+      return [directive('error_page', Number(status), target), fail]
+    }
 
     // For a protected page, a module would be asked again, and its refusal would become a 401.
     const unlessRefused = (page: string | undefined, pageSet?: number): Statements => {
@@ -226,7 +225,7 @@ function statusesOf(scope: SiteScope): string[] {
   return [...new Set(all)].sort()
 }
 
-function errorPage(status: string): Statements[number] {
+function errorPage(status: string): Statement {
   return directive('error_page', Number(status), verbatim(errorLocationName(status)))
 }
 

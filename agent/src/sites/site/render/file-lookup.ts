@@ -18,6 +18,7 @@
  * of `site show --nginx` in their own configuration, and that copy still defines the old map under
  * the same name.
  */
+
 import { posix } from 'node:path'
 import {
   comment,
@@ -25,7 +26,7 @@ import {
   directive,
   entry,
   ifBlock,
-  map,
+  returnIf,
   type Statements,
   VOLATILE,
   when,
@@ -130,17 +131,12 @@ function internalMark(
 
   // The entries are in the order in which nginx chooses a location.
   const markOf = ({ internal }: ResolvedLocation) => (internal ? '/' : '')
+  const pathEntry = ({ path }: ResolvedLocation): Directive =>
+    entry(String.raw`~^${escapeRegex(path)}\z`, markOf(locationFor(locations, Buffer.from(path))))
   return digestNamedMap('closed', template`$uri${ending}`, [
     comment('An internal file counts as missing.'),
     VOLATILE,
-    ...rivals
-      .filter(each => !hasMatcher(each))
-      .map(({ path }) =>
-        entry(
-          String.raw`~^${escapeRegex(path)}\z`,
-          markOf(locationFor(locations, Buffer.from(path))),
-        ),
-      ),
+    ...rivals.filter(each => !hasMatcher(each)).map(pathEntry),
     ...rivals.filter(hasMatcher).map(each => entry(`~${locationRegex(each)}`, markOf(each))),
   ])
 }
@@ -179,19 +175,12 @@ export function tryFile(location: ResolvedLocation, next: Value): Statements {
 export function tryExtensionsAndIndex(location: ResolvedLocation, scope: SiteScope): Statements {
   const { extensions = [] } = location
   const file = onDisk(location, servableFileVariable(location))
-  return [
-    ...rootDirectives(location),
-    ...extensions.map(extension =>
-      ifBlock(
-        [
-          '-f',
-          template`${file}.${extension}${internalMark(location, `.${extension}`, scope) ?? ''}`,
-        ],
-        [directive('rewrite', '^', template`$uri.${extension}`, 'last')],
-      ),
-    ),
-    ...indexPage(location, scope),
-  ]
+  const tries = extensions.map(extension => {
+    const mark = internalMark(location, `.${extension}`, scope) ?? ''
+    const rewrite = directive('rewrite', '^', template`$uri.${extension}`, 'last')
+    return ifBlock(['-f', template`${file}.${extension}${mark}`], [rewrite])
+  })
+  return [...rootDirectives(location), ...tries, ...indexPage(location, scope)]
 }
 
 /** Serves a folder's index.html. If the URL lacks its final slash, the visitor is redirected. */
@@ -216,6 +205,7 @@ export function missingFileDirectives(location: ResolvedLocation, scope: SiteSco
   const file = servableFileVariable(location)
   const page = onDisk(location, withoutSlash(file))
   const fallback = fallbackOf(location)
+  const hidden = returnIf(404, '$uri', '~', verbatim(HIDDEN_NAME))
   return [
     ...extensions.map(extension =>
       ifBlock(['-f', template`${page}.${extension}`], [redirectToSelf('')]),
@@ -232,10 +222,7 @@ export function missingFileDirectives(location: ResolvedLocation, scope: SiteSco
     ),
     ...(fallback === undefined
       ? [directive('return', 404)]
-      : [
-          ifBlock(['$uri', '~', verbatim(HIDDEN_NAME)], [directive('return', 404)]),
-          directive('try_files', text(fallback), '=404'),
-        ]),
+      : [hidden, directive('try_files', text(fallback), '=404')]),
   ]
 }
 
@@ -244,10 +231,8 @@ export function missingFileDirectives(location: ResolvedLocation, scope: SiteSco
  */
 function withoutSlash(file: Value): Value {
   if (file.source === NO_FILE) return file
-  const name = `${file.source.slice(1)}_page`
-  return variable(name, [
-    map(file, name, [VOLATILE, entry('default', NO_FILE), entry(String.raw`~(?s)^(.+)/\z`, '$1')]),
-  ])
+  const entries = [VOLATILE, entry('default', NO_FILE), entry(String.raw`~(?s)^(.+)/\z`, '$1')]
+  return namedMap(`${file.source.slice(1)}_page`, file, entries)
 }
 
 /** Returns the absolute path of a file in the location's directory. */

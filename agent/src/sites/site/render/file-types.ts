@@ -2,6 +2,7 @@
  * Renders the `types` block of a site that serves files, which maps extensions to media types. The
  * mime.types of Linux distributions lack some types that browsers require, so sites add their own.
  */
+import { groupBy } from '../../../lib/pure/group-by.ts'
 import { block, directive, type Statements } from '../../compiler/output/directives.ts'
 import { verbatim } from '../../compiler/output/values.ts'
 import type { SiteScope } from './context.ts'
@@ -70,12 +71,9 @@ export function fileTypes({ locations, operatorTypes }: SiteScope): Statements {
   const missing = BY_EXTENSION.filter(([extension]) => !operatorTypes.has(extension))
   if (missing.length === 0) return []
 
-  const byType = new Map<string, string[]>()
-  for (const [extension, type] of [...operatorTypes, ...missing])
-    byType.set(type, [...(byType.get(type) ?? []), extension])
-
-  const lines = [...byType].map(([type, extensions]) =>
-    directive(type, ...extensions.map(verbatim)),
+  const byType = groupBy([...operatorTypes, ...missing], ([, type]) => type)
+  const lines = [...byType].map(([type, pairs]) =>
+    directive(type, ...pairs.map(([extension]) => verbatim(extension))),
   )
-  return [directive('types_hash_bucket_size', 256), block('types', [], [...lines])]
+  return [directive('types_hash_bucket_size', 256), block('types', [], lines)]
 }

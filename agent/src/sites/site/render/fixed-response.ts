@@ -2,8 +2,10 @@
  * Renders a response whose text is part of the configuration, for the option `respond` and for the
  * maintenance page. It needs no file, and nginx sends it for every method.
  */
+
 import { block, directive, type Statements, set } from '../../compiler/output/directives.ts'
 import { template, verbatim } from '../../compiler/output/values.ts'
+import type { SiteLocation } from '../../model/sites/parts.ts'
 
 /**
  * Matches one part of the body. Each part must fit into one argument of a directive, which nginx
@@ -11,14 +13,7 @@ import { template, verbatim } from '../../compiler/output/values.ts'
  */
 const BODY_PART = /.{1,320}/gsu
 
-export interface FixedResponse {
-  readonly status: number
-  /** The text of the response. Without it, nginx sends the error page for an error status. */
-  readonly body?: string | undefined
-  readonly type?: string | undefined
-}
-
-export function fixedResponse(response: FixedResponse): Statements {
+export function fixedResponse(response: NonNullable<SiteLocation['respond']>): Statements {
   const { status, body, type = 'text/plain; charset=utf-8' } = response
   if (body === undefined) return [directive('return', status)]
 

@@ -16,8 +16,10 @@
  * - The "catch-all" site gets the requests for unknown host names.
  * - An `Endpoint` is one port with one protocol. A `Condition` is a problem with a reason code.
  */
+
 import { hash } from 'node:crypto'
 import { join } from 'node:path'
+import { groupBy } from '../../../lib/pure/group-by.ts'
 import { lineFileOf, SITE_LOGS_MAX, type SiteLog } from '../../../nginx/site-logs.ts'
 import { SITES_LINE } from '../../../nginx/sites-line.ts'
 import { type Condition, condition } from '../../../types/gateways/reasons.ts'
@@ -133,18 +135,7 @@ export class GatewaySites {
   readonly gateway: Gateway
   readonly listeners: Listeners
   /** The part of `SiteContext` that is the same for all sites of the gateway. */
-  readonly shared: Omit<
-    SiteContext,
-    | 'names'
-    | 'form'
-    | 'listen'
-    | 'httpsPort'
-    | 'http3'
-    | 'file'
-    | 'accessLog'
-    | 'cacheZoneOf'
-    | 'defaults'
-  >
+  readonly shared: Omit<SiteContext, keyof typeof NO_SITE>
   /** The shared default lines, for each set of defaults. */
   readonly #defaults: Readonly<Record<Defaults, SharedDefaults>>
   readonly #inheritance: Inheritance
@@ -350,10 +341,8 @@ export class GatewaySites {
     const { host, settings } = this.gateway
     const fault = host.directories[directory]
     if (fault === undefined) return null
-    if (fault === 'missing')
-      return condition('directory-missing', `the directory ${directory} does not exist`, [
-        directory,
-      ])
+    const missing = `the directory ${directory} does not exist`
+    if (fault === 'missing') return condition('directory-missing', missing, [directory])
     const roots = settings.roots.join(' or ') || 'any root'
     const message = `the directory ${directory} is not below ${roots}: move it, or change the setting sites.roots`
     return condition('directory-forbidden', message, [directory])
@@ -370,11 +359,6 @@ function siteConfigFileName(id: string): string {
 }
 
 function argumentsByName(directives: Neighbours['http']): Map<string, string[]> {
-  const byName = new Map<string, string[]>()
-  for (const { name, args } of directives) {
-    const all = byName.get(name) ?? []
-    for (const argument of args) all.push(argument)
-    byName.set(name, all)
-  }
-  return byName
+  const byName = groupBy(directives, ({ name }) => name)
+  return new Map([...byName].map(([name, lines]) => [name, lines.flatMap(({ args }) => args)]))
 }

@@ -27,7 +27,7 @@
 
 import { basename } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { messageOf } from '../../../lib/pure/error-message.ts'
+import { messageThrownBy } from '../../../lib/pure/error-message.ts'
 import { type Condition, condition } from '../../../types/gateways/reasons.ts'
 import type { SiteProblem } from '../../../types/gateways/rules-status.ts'
 import { siteFileName } from '../../compiler/generation-part.ts'
@@ -43,7 +43,7 @@ import type {
 } from '../../compiler/site-renderer.ts'
 import { type SiteBudget, siteBudget } from '../../model/gateways/capacity.ts'
 import { siteProblemFields } from '../../model/gateways/state.ts'
-import { type Finding, findingText } from '../../model/rules/findings.ts'
+import { distinctFindings } from '../../model/rules/findings.ts'
 import { webServiceOf } from '../../model/sites/machines.ts'
 import { usesAcme } from '../../model/sites/options/tls.ts'
 import { namesOf } from '../../model/sites/parts.ts'
@@ -106,11 +106,6 @@ function formsOf(sites: ReadonlyMap<string, ServedSite>, followsPools: boolean):
     plainPools: Object.fromEntries(routes.map(route => [route.pool, digestOfRoute(route)])),
     snippetSites: Object.fromEntries(reasons),
   }
-}
-
-/** Many sites may inherit the same line. */
-function distinct(findings: readonly Finding[]): Finding[] {
-  return [...new Map(findings.map(finding => [findingText(finding), finding])).values()]
 }
 
 /** One run of the renderer over all sites. */
@@ -176,7 +171,7 @@ class Rendering {
       problems: [...this.#problems.values()],
       findings: [
         ...this.#sites.listeners.findings(endpointsOf(served)),
-        ...distinct(
+        ...distinctFindings(
           [...served, ...this.#streams.served.values()].flatMap(({ findings }) => findings),
         ),
       ],
@@ -261,17 +256,14 @@ class Rendering {
 
   /** Adds this version of a site. Returns null, or the reason why it cannot be served. */
   #tryToAdd(id: string, site: Site): string | null {
-    return isStream(site) ? this.#tryToAddStream(id, site) : this.#tryToAddServer(id, site)
+    return messageThrownBy(() =>
+      isStream(site) ? this.#addStream(id, site) : this.#addServer(id, site),
+    )
   }
 
-  #tryToAddStream(id: string, site: Site): string | null {
-    try {
-      const fault = this.#streams.add(id, site)
-      if (fault !== null) this.#addProblem(id, true, condition('backend-refused', fault))
-      return null
-    } catch (error) {
-      return messageOf(error)
-    }
+  #addStream(id: string, site: Site): void {
+    const fault = this.#streams.add(id, site)
+    if (fault !== null) this.#addProblem(id, true, condition('backend-refused', fault))
   }
 
   /**
@@ -282,30 +274,26 @@ class Rendering {
   #addChallengeServers(): void {
     for (const [id, { site }] of this.#streams.served)
       if (usesAcme(site) && !site.acme?.dns)
-        this.#tryToAddServer(id, { aliases: site.aliases, tls: 'off', defaults: site.defaults })
+        this.#tryToAdd(id, { aliases: site.aliases, tls: 'off', defaults: site.defaults })
   }
 
-  #tryToAddServer(id: string, site: Site): string | null {
+  #addServer(id: string, site: Site): void {
     const conflict = this.#streams.conflictWith(site.ports ?? [])
-    if (conflict !== null) return conflict
+    if (conflict !== null) throw new Error(conflict)
     const folder = siteFileName(id)
     const hasFolder = site.tls !== 'off' && this.#selection.certificates?.has(folder) !== false
-    try {
-      // `rivals` lists the ports and other resources that this site wants, but other sites have
-      // taken. `routes` returns a pool's backends for an `upstream` block, or the reason why the
-      // site must use the snippets.
-      const rivals = this.#claims.takenResourcesFor(site)
-      const { routes = () => 'its pools are unknown' } = this.#selection
-      const certificates = hasFolder ? folder : undefined
-      const served = this.#sites.renderSite(id, site, { certificates, rivals }, routes)
-      this.#served.set(id, served)
-      this.#claims.add(id, served.listeners, served.logs.length)
-      for (const port of site.ports ?? []) this.#streams.reserve(id, port)
-      for (const problem of served.problems) this.#addProblem(id, true, problem)
-      return null
-    } catch (error) {
-      return messageOf(error)
-    }
+
+    // `rivals` lists the ports and other resources that this site wants, but other sites have
+    // taken. `routes` returns a pool's backends for an `upstream` block, or the reason why the
+    // site must use the snippets.
+    const rivals = this.#claims.takenResourcesFor(site)
+    const { routes = () => 'its pools are unknown' } = this.#selection
+    const certificates = hasFolder ? folder : undefined
+    const served = this.#sites.renderSite(id, site, { certificates, rivals }, routes)
+    this.#served.set(id, served)
+    this.#claims.add(id, served.listeners, served.logs.length)
+    for (const port of site.ports ?? []) this.#streams.reserve(id, port)
+    for (const problem of served.problems) this.#addProblem(id, true, problem)
   }
 
   /**
@@ -319,11 +307,8 @@ class Rendering {
     const isOtherVersion =
       site && (stored === undefined || serverBlockHash(site) !== serverBlockHash(stored))
     const isKept = isOtherVersion && this.#tryToAdd(id, this.#withFreeNames(id, site)) === null
-    this.#addProblem(
-      id,
-      isKept === true,
-      condition(isKept ? 'site-outdated' : 'site-refused', fault),
-    )
+    const reason = isKept ? 'site-outdated' : 'site-refused'
+    this.#addProblem(id, isKept === true, condition(reason, fault))
   }
 
   /** Removes from an earlier version of a site the aliases that now belong to other sites. */

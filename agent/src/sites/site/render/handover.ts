@@ -30,26 +30,15 @@ export function handOverStreams(location: SiteLocation, name: Value): Statements
   ]
 }
 
-/** Sends a request to the location `name` if the variable `bypassVariable` is not empty. */
-export function handOverUncached(bypassVariable: Value, name: Value): Statements {
-  return [
-    comment('The cache would buffer the responses that it cannot store too.'),
-    ifBlock([bypassVariable], jump(name)),
-  ]
-}
-
-/** Sends a request to the location `name` if the variable `isWholeRange` is not empty. */
-export function handOverWholeRange(isWholeRange: Value, name: Value): Statements {
-  return [
-    comment('Range: bytes=0- fills the cache. The backends get other ranges as they are.'),
-    ifBlock([isWholeRange], jump(name)),
-  ]
-}
-
 /**
  * Returns the lines that jump to a named location. `rewrite` cannot reach a named location. So the
  * lines return the otherwise unused status 418, and make the named location the error page for 418.
  */
 export function jump(name: Value): Statements {
   return [directive('error_page', 418, '=', name), directive('return', 418)]
+}
+
+/** Sends a request to the location `name`, if there is one, and if the variable `condition` is not empty. */
+export function handOver(note: string, condition: Value, name: Value | null): Statements {
+  return name === null ? [] : [comment(note), ifBlock([condition], jump(name))]
 }

@@ -11,7 +11,7 @@
  * `Host`, it applies the `underscores_in_headers` of another server block: the block that the
  * client has named in its TLS handshake, or the default server.
  */
-import { directive, ifBlock, type Statements, when } from '../../compiler/output/directives.ts'
+import { directive, returnIf, type Statements, when } from '../../compiler/output/directives.ts'
 import { variable } from '../../compiler/output/values.ts'
 import { variableOf } from '../../model/rules/kind.ts'
 import type { SiteContext, SiteScope } from './context.ts'
@@ -77,9 +77,7 @@ export function longNameGuards({ locations }: SiteScope): Statements {
     ...(access?.service?.headers ?? []),
   ])
   const variables = names.filter(hasTooManySpellings).map(name => variableOf(`header:${name}`))
-  return [...new Set(variables)].map(name =>
-    ifBlock([variable(name), '!=', ''], [directive('return', 400)]),
-  )
+  return [...new Set(variables)].map(name => returnIf(400, variable(name), '!=', ''))
 }
 
 function hasTooManySpellings(name: string): boolean {

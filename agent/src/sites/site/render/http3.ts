@@ -6,11 +6,13 @@
  * The gateway's ports are "forwarded" if nginx listens on other ports than 80 and 443, and visitors
  * may reach it through a port mapping such as `docker run -p 443:8143`.
  */
+
 import { directive, entry, map, type Statements } from '../../compiler/output/directives.ts'
 import { template, text, type Value, variable } from '../../compiler/output/values.ts'
 import { isForwarded, type Ports } from '../../model/sites/ports.ts'
 import type { SiteContext } from './context.ts'
 import { FORWARDED_HOST, HOST, PROXY_HOST } from './host-header.ts'
+import { namedMap } from './variables.ts'
 
 /** How long a browser remembers the offer of HTTP/3. */
 const REMEMBERED_SECONDS = 86_400
@@ -20,8 +22,8 @@ const REMEMBERED_SECONDS = 86_400
  * For an HTTP/3 request, this variable is nginx's listening port, such as `:8443`. For any other
  * request, it is empty.
  */
-const LOST_PORT = variable('rn_h3_port', [
-  map('$server_protocol$http_host', 'rn_h3_port', [entry('HTTP/3.0', ':$server_port')]),
+const LOST_PORT = namedMap('rn_h3_port', template`$server_protocol$http_host`, [
+  entry('HTTP/3.0', ':$server_port'),
 ])
 /** Like `LOST_PORT`, but empty if a trusted proxy has named the host. */
 const LOST_FORWARDED_PORT = variable('rn_h3_fwd_port', [
@@ -44,13 +46,11 @@ function altSvc(ports: Ports): Value {
   const offer = (port: number) => text(`h3=":${port}"; ma=${REMEMBERED_SECONDS}`)
   const { https } = ports
   if (isForwarded(ports)) {
-    const name = `rn_h3_fw${https}`
     const withoutPort = entry(`~^${https}/[^:]*$`, offer(443))
-    return variable(name, [map('$server_port/$http_host', name, [withoutPort])])
+    return namedMap(`rn_h3_fw${https}`, template`$server_port/$http_host`, [withoutPort])
   }
 
-  const name = `rn_h3_at${https}`
-  return variable(name, [map('$server_port', name, [entry(`${https}`, offer(https))])])
+  return namedMap(`rn_h3_at${https}`, variable('server_port'), [entry(`${https}`, offer(https))])
 }
 
 /**

@@ -17,15 +17,15 @@ import { normalAddress } from '../../../nginx/config/listen.ts'
 import {
   type Directive,
   directive,
-  ifBlock,
   include,
+  returnIf,
   type Statements,
   when,
 } from '../../compiler/output/directives.ts'
 import { verbatim } from '../../compiler/output/values.ts'
 import type { Gateway } from '../../compiler/site-renderer.ts'
 import type { Finding } from '../../model/rules/findings.ts'
-import type { SiteContext } from './context.ts'
+import { override, type SiteContext } from './context.ts'
 import {
   listenText,
   maySetSocketOptions,
@@ -33,15 +33,16 @@ import {
   planPort,
   planQuic,
   type Socket,
+  unavailable,
 } from './sockets.ts'
 import { tlsVersions } from './tls.ts'
 
 /** Returns the `listen` line for one socket. */
 export function listen(
   socket: Pick<Socket, 'address' | 'port'>,
-  ...parameters: readonly ('ssl' | 'http2' | 'quic' | 'reuseport')[]
+  ...parameters: readonly string[]
 ): Directive {
-  return directive('listen', verbatim(listenText(socket)), ...parameters)
+  return directive('listen', ...[listenText(socket), ...parameters].map(verbatim))
 }
 
 /** One port with one protocol. There is one object for each, so `===` compares endpoints. */
@@ -95,8 +96,8 @@ export class Listeners {
     return [
       ...endpoints.flatMap(endpoint => this.lines(endpoint, setsSocketOptions)),
       ...when(
-        endpoints.includes(this.quic) && this.#inherited.has('http3'),
-        directive('http3', 'on'),
+        endpoints.includes(this.quic),
+        ...override({ inherited: this.#inherited }, 'http3', 'on'),
       ),
       ...this.#addressGuard(endpoints),
     ]
@@ -120,19 +121,16 @@ export class Listeners {
   lines(endpoint: Endpoint, setsSocketOptions = false): Statements {
     const { sockets, isTls, isUdp } = endpoint
     // Without `reuseport`, the packets of one connection go to different workers.
-    if (isUdp)
-      return sockets.map(socket =>
-        setsSocketOptions && maySetSocketOptions(socket, endpoint)
-          ? listen(socket, 'quic', 'reuseport')
-          : listen(socket, 'quic'),
-      )
+    if (isUdp) {
+      const reuses = (socket: Socket) => setsSocketOptions && maySetSocketOptions(socket, endpoint)
+      return sockets.map(socket => listen(socket, 'quic', ...when(reuses(socket), 'reuseport')))
+    }
     if (!isTls) return sockets.map(socket => listen(socket))
     // Before nginx 1.25.1, HTTP/2 is a parameter of the socket, and would apply to the operator's
     // server blocks too. So it is turned on only for sockets that sites have to themselves.
+    const isBySocket = this.#gateway.host.http2 === 'socket'
     return sockets.map(socket =>
-      this.#gateway.host.http2 === 'socket' && isOursAlone(socket)
-        ? listen(socket, 'ssl', 'http2')
-        : listen(socket, 'ssl'),
+      listen(socket, 'ssl', ...when(isBySocket && isOursAlone(socket), 'http2')),
     )
   }
 
@@ -148,7 +146,6 @@ export class Listeners {
   /** Plans the UDP sockets for HTTP/3 on the HTTPS port. */
   #planQuic(): PortPlan {
     const { settings, neighbours, host } = this.#gateway
-    const unavailable = (cause: string): PortPlan => ({ sockets: [], problem: cause })
     if (!host.hasHttp3)
       return unavailable('this nginx lacks HTTP/3: install 1.25 or later with that module')
     if (this.#inherited.get('ssl_protocols')?.includes('TLSv1.3') === false)
@@ -168,12 +165,7 @@ export class Listeners {
   #planAdditional(port: number, isTls: boolean): Endpoint {
     const user = this.#userOf(port)
     if (user === null) return this.#plan(port, isTls, OTHER_PORT_REMEDY)
-    return {
-      port,
-      isTls,
-      sockets: [],
-      problem: `port ${port} is used by ${user}: ${OTHER_PORT_REMEDY}`,
-    }
+    return { ...unavailable(`port ${port} is used by ${user}: ${OTHER_PORT_REMEDY}`), port, isTls }
   }
 
   /** Returns which part of raft-nginx uses this port, or null. */
@@ -235,10 +227,7 @@ export class Listeners {
     const isWider = [this.http, this.https, ...endpoints].some(({ sockets }) =>
       sockets.some(socket => socket.address !== only),
     )
-    return when(
-      isWider,
-      ifBlock(['$server_addr', '!=', verbatim(only)], [directive('return', 404)]),
-    )
+    return when(isWider, returnIf(404, '$server_addr', '!=', verbatim(only)))
   }
 }
 

@@ -20,6 +20,7 @@ import {
   ifBlock,
   type LocationMatch,
   location as locationBlock,
+  returnIf,
   type Statements,
   when,
 } from '../../compiler/output/directives.ts'
@@ -53,7 +54,7 @@ import {
 import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
 import { hasAlternativeBackend, routeFor } from './form.ts'
-import { handOverStreams, handOverUncached, handOverWholeRange } from './handover.ts'
+import { handOver, handOverStreams } from './handover.ts'
 import { passToMachine, RETRY_LATER } from './machines.ts'
 import { locationRegex } from './matchers.ts'
 import { phpDirectives, scriptGuard } from './php.ts'
@@ -74,6 +75,10 @@ import type { BlockSettings } from './settings.ts'
 import { strictPathRegex } from './spellings.ts'
 import { finalSlashRedirect } from './strip.ts'
 import { tempFileSizeDirectives } from './temporary-files.ts'
+
+const UNCACHED_NOTE = 'The cache would buffer the responses that it cannot store too.'
+const WHOLE_RANGE_NOTE =
+  'Range: bytes=0- fills the cache. The backends get other ranges as they are.'
 
 export function locationBlocks(scope: SiteScope, settings: BlockSettings): Statements {
   return new Locations(scope, settings).all()
@@ -160,7 +165,7 @@ class Locations {
     if (directory !== undefined && this.#scope.mayServe(directory))
       return this.#directoryLines(location, match)
     if (pool !== undefined && directory === undefined) return this.#poolLines(location)
-    if (location.machine !== undefined) return this.#moduleLines(location)
+    if (location.machine !== undefined) return this.#machineLines(location)
     if (redirect !== undefined) return this.#afterAccess(location, redirectDirectives(location))
     if (rewrite !== undefined)
       return this.#afterAccess(location, rewriteDirectives(location, this.#scope))
@@ -170,7 +175,7 @@ class Locations {
     return this.#afterAccess(location, fixedResponse(respond ?? { status }))
   }
 
-  #moduleLines(location: ResolvedLocation): Statements {
+  #machineLines(location: ResolvedLocation): Statements {
     const name = this.#addNamed(location, 'later', RETRY_LATER)
     const later = directive('error_page', 429, 502, 503, '=', name)
     return passToMachine(location, this.#scope, [later, ...signInErrorPage(location, this.#scope)])
@@ -216,13 +221,7 @@ class Locations {
       ...tempFileSizeDirectives(uncachedLocation, this.#scope),
     ]
     const addVariant = (purpose: string, lines: Statements): Value =>
-      this.#addNamed(location, purpose, [
-        ...lines,
-        // `scriptGuard` responds with 404 if no PHP script has been chosen for the request.
-        ...when(runsPhp(location), scriptGuard()),
-        ...this.#passLines(location, `${purpose}-`, lines),
-      ])
-
+      this.#addAttempt(location, purpose, lines, this.#passLines(location, `${purpose}-`, lines))
     const uncachedName = usesCache(location)
       ? addVariant('uncached', [...settings, ...buffering])
       : null
@@ -257,12 +256,8 @@ class Locations {
     const needsRecursion = this.#scope.form.isPlain && !contains(pass, 'recursive_error_pages')
     return [
       ...handOverStreams(location, streamName),
-      ...(uncachedName
-        ? handOverUncached(cacheBypassVariable(location, this.#scope), uncachedName)
-        : []),
-      ...(wholeRangeName
-        ? handOverWholeRange(wholeRangeVariable(this.#scope), wholeRangeName)
-        : []),
+      ...handOver(UNCACHED_NOTE, cacheBypassVariable(location, this.#scope), uncachedName),
+      ...handOver(WHOLE_RANGE_NOTE, wholeRangeVariable(this.#scope), wholeRangeName),
       ...when(needsRecursion, directive('recursive_error_pages', 'on')),
       ...lines,
       ...pass,
@@ -324,6 +319,7 @@ class Locations {
     settings: Statements,
     lines: Statements,
   ): Value {
+    // `scriptGuard` responds with 404 if no PHP script has been chosen for the request.
     const guard = when(runsPhp(location), scriptGuard())
     return this.#addNamed(location, purpose, [...settings, ...guard, ...lines])
   }
@@ -358,10 +354,7 @@ class Locations {
 /** Responds with 403 if `User-Agent` contains one of the texts in `denyUserAgents`. */
 function userAgentGuard({ denyUserAgents = [] }: ResolvedLocation): Statements {
   const texts = denyUserAgents.map(text => text.replace(/[.()+]/g, '[$&]'))
-  return when(
-    texts.length > 0,
-    ifBlock(['$http_user_agent', '~*', verbatim(texts.join('|'))], [directive('return', 403)]),
-  )
+  return when(texts.length > 0, returnIf(403, '$http_user_agent', '~*', verbatim(texts.join('|'))))
 }
 
 /** Responds with 405 to a method that the option `methods` does not allow. */

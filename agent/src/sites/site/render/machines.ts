@@ -2,6 +2,7 @@
  * Renders the option `machine`: nginx passes requests to a deployed state machine ("module"),
  * through a socket that the agent of its own host keeps for visitors.
  */
+
 import {
   CORS_HEADER,
   LIMITS_HEADER,
@@ -26,7 +27,7 @@ import type { ResolvedLocation } from '../../model/sites/locations.ts'
 import { machinesOf } from '../../model/sites/machines.ts'
 import { knowsUser } from '../../model/sites/parts.ts'
 import { limitsForAgent } from './connection-limit.ts'
-import type { SiteScope } from './context.ts'
+import { override, passHeader, type SiteScope } from './context.ts'
 import { ALLOWED_ORIGIN } from './cors.ts'
 import { escapeForUrl, escapeRegex } from './escapes.ts'
 import { FORWARDED_HOST } from './host-header.ts'
@@ -69,17 +70,12 @@ export function passToMachine(
       [CORS_HEADER, corsOf(location) ? ALLOWED_ORIGIN : REMOVED],
     ]),
     ifBlock([IS_EVENT_SOURCE], forEventSource),
-    ...passBufferingHeader(scope),
+    // A further nginx in front would hold back events without this header.
+    ...passHeader('proxy', 'X-Accel-Buffering', scope),
     ...responseRewriting(location),
     ...stripDirectives(location, scope),
     ...passToAgent(passedUrl(location, scope), scope),
   ]
-}
-
-/** A further nginx in front would hold back events without this header. The line replaces those of the operator's `http {}`. */
-function passBufferingHeader({ inherited }: SiteScope): Statements {
-  const names = new Set(['X-Accel-Buffering', ...(inherited.get('proxy_pass_header') ?? [])])
-  return [...names].map(name => directive('proxy_pass_header', verbatim(name)))
 }
 
 /** Returns all headers that the agent believes, so that no visitor can send one. */
@@ -108,10 +104,7 @@ export function passToAgent(target: Value, scope: SiteScope): Statements {
     comment('Any request may run a command, so none is repeated.'),
     directive('proxy_next_upstream', 'off'),
     // The agent must learn that a visitor has left.
-    ...when(
-      scope.inherited.has('proxy_ignore_client_abort'),
-      directive('proxy_ignore_client_abort', 'off'),
-    ),
+    ...override(scope, 'proxy_ignore_client_abort', 'off'),
     directive('proxy_pass', template`http://${agentUpstream(scope)}${target}`),
   ]
 }

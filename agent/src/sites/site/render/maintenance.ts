@@ -5,8 +5,8 @@
  */
 import {
   directive,
-  ifBlock,
   location,
+  returnIf,
   type Statements,
   when,
 } from '../../compiler/output/directives.ts'
@@ -24,7 +24,7 @@ export function maintenanceLocation({ site }: SiteScope): Statements {
   if (!body) return []
   return [
     location({ named: NAME }, [
-      ifBlock(['$raft_rule', '!=', 'maintenance'], [directive('return', 503)]),
+      returnIf(503, '$raft_rule', '!=', 'maintenance'),
       ...fixedResponse({ status: 503, body, type: 'text/html; charset=utf-8' }),
     ]),
   ]

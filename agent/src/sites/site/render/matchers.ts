@@ -3,7 +3,7 @@
  * `suffixes` or by a `pattern`, for use in `location ~` and in `rewrite`. For example, the path
  * `/img` with the suffix `.png` gives `(?s)^/img/.*\.(?:png)\z`.
  */
-import { comment, directive, ifBlock, type Statements } from '../../compiler/output/directives.ts'
+import { comment, returnIf, type Statements } from '../../compiler/output/directives.ts'
 import { verbatim } from '../../compiler/output/values.ts'
 import { literalStart } from '../../model/expressions/expression.ts'
 import { pathLimitOf } from '../../model/sites/locations.ts'
@@ -63,6 +63,6 @@ export function pathLengthGuard({ locations }: SiteScope): Statements {
   if (limit === null) return []
   return [
     comment('A longer path could make the patterns of this site slow.'),
-    ifBlock(['$uri', '~', verbatim(`(?s)^.{${limit + 1}}`)], [directive('return', 414)]),
+    returnIf(414, '$uri', '~', verbatim(`(?s)^.{${limit + 1}}`)),
   ]
 }

@@ -22,6 +22,7 @@
  * What must never happen: php-fpm gets the name of a script that is not listed, or that does not
  * exist. For a missing script, php-fpm would search the path for another file to run.
  */
+
 import {
   comment,
   type Directive,
@@ -34,6 +35,7 @@ import {
   when,
 } from '../../compiler/output/directives.ts'
 import { template, text, variable, verbatim } from '../../compiler/output/values.ts'
+import type { Statement } from '../../model/rules/directives.ts'
 import { fileBaseOf, type ResolvedLocation } from '../../model/sites/locations.ts'
 import { defaultsOf } from '../../model/sites/options/defaults.ts'
 import { hasMatcher } from '../../model/sites/parts.ts'
@@ -176,7 +178,7 @@ export function frontControllerQuery(location: ResolvedLocation, lastIf?: Direct
  * this guard: with X-Accel-Redirect, a backend can send a request straight to them, past the lines
  * that choose the script.
  */
-export function scriptGuard(): Statements[number] {
+export function scriptGuard(): Statement {
   return ifBlock([variable(SCRIPT_VARIABLE), '=', ''], NOT_FOUND)
 }
 

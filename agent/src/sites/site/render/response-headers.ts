@@ -3,13 +3,14 @@
  * `headersFrom` and `cacheControl`, CORS, cookies, `Alt-Svc` and `X-Cache`. A header that the site
  * sets replaces the backend's header of the same name, unless it would let caches keep a private response.
  */
+
 import { directive, entry, type Statements, when } from '../../compiler/output/directives.ts'
 import { text, type Value, variable, verbatim } from '../../compiler/output/values.ts'
 import { FOR_CACHES } from '../../model/rules/cache-headers.ts'
 import { corsOf } from '../../model/sites/cors.ts'
 import type { InheritedSettings } from '../../model/sites/locations.ts'
 import { isProxied } from '../../model/sites/machines.ts'
-import { rateHeaders, responseHeader } from './access-machine.ts'
+import { rateHeaders } from './access-machine.ts'
 import { SERVICE_COOKIES } from './access-service.ts'
 import { cacheStatus, usesCache } from './cache.ts'
 import type { SiteScope } from './context.ts'
@@ -19,7 +20,7 @@ import { http3Offer } from './http3.ts'
 import { nginxModuleOf } from './protocols.ts'
 import { poolCookies } from './proxy.ts'
 import { type Header, lastHeaderByName } from './request-headers.ts'
-import { digestNamedMap, settableVariable } from './variables.ts'
+import { digestNamedMap, responseHeader, settableVariable } from './variables.ts'
 
 /**
  * The variable for the header `Allow`. A location sets it in the `if` block that responds with 405.

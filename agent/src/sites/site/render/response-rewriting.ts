@@ -3,8 +3,10 @@
  * `proxy_redirect`, and `cookieFlags` becomes `proxy_cookie_flags`. For each directive, nginx
  * applies only the first line that matches, so the most specific lines come first.
  */
+
 import { directive, type Statements } from '../../compiler/output/directives.ts'
 import { text, verbatim } from '../../compiler/output/values.ts'
+import type { Statement } from '../../model/rules/directives.ts'
 import { attributeOf, type CookieFlag } from '../../model/sites/options/forwarding.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
 import { nginxModuleOf } from './protocols.ts'
@@ -30,7 +32,7 @@ function cookies({ cookieFlags = {} }: SiteLocation): Statements {
 }
 
 /** Returns the line for one cookie. Of two flags for the same attribute, the later one wins. */
-function flagLine(cookie: string, flags: readonly CookieFlag[]): Statements[number] {
+function flagLine(cookie: string, flags: readonly CookieFlag[]): Statement {
   const byAttribute = new Map(flags.map(flag => [attributeOf(flag), verbatim(flag)]))
   return directive('proxy_cookie_flags', verbatim(cookie), ...byAttribute.values())
 }

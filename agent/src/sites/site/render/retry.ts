@@ -28,6 +28,7 @@ import {
   directive,
   entry,
   ifBlock,
+  returnIf,
   type Statements,
   set,
   VOLATILE,
@@ -138,8 +139,8 @@ export function retryDirectives(
   const failure = hasAlternativeBackend(route) ? FINAL_FAILURE_STATUS : ofSoleBackend
   return [
     comment(`${module}_next_upstream alone would send a PUT or DELETE twice.`),
-    ifBlock([failure, '~', '504$'], [directive('return', 504)]),
-    ifBlock([failure], [directive('return', 502)]),
+    returnIf(504, failure, '~', '504$'),
+    returnIf(502, failure),
     // With balancing by a hash or a cookie (`route.ids`), the retry first goes to the failed
     // backend again. Such a pool gets one more attempt.
     ...nextUpstream(module, route.ids ? ATTEMPTS : ATTEMPTS - 1),

@@ -8,6 +8,7 @@ import {
   comment,
   directive,
   ifBlock,
+  returnIf,
   type Statements,
   when,
 } from '../../compiler/output/directives.ts'
@@ -41,7 +42,7 @@ export function rewriteDirectives(location: ResolvedLocation, scope: SiteScope):
     // The schema allows `$` only before the digit of a capture.
     directive('rewrite', verbatim(locationRegex(owner)), verbatim(rewrite)),
     comment('nginx does not normalise a rewritten path.'),
-    ifBlock(['$uri', '~', verbatim(UNSAFE_PATH)], [directive('return', 400)]),
+    returnIf(400, '$uri', '~', verbatim(UNSAFE_PATH)),
     ...noteSentCaptures(location),
     // These are the server block's checks. They refuse a very long path, and other spellings of a
     // protected path, such as `/ADMIN`.

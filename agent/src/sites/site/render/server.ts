@@ -39,7 +39,6 @@ import {
   verifyClients,
 } from './client-certificates.ts'
 import { compression, noTransform } from './compression.ts'
-import { declareLimitVariables } from './connection-limit.ts'
 import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
 import { siteCors } from './cors.ts'
 import { SharedDefaults } from './defaults.ts'
@@ -57,6 +56,7 @@ import { responseHeaders } from './response-headers.ts'
 import { BlockSettings } from './settings.ts'
 import { spellingGuards } from './spellings.ts'
 import { httpsRedirect, tlsCiphers } from './tls.ts'
+import { declareVariables } from './variables.ts'
 
 /**
  * Returns the content of the `server` block.
@@ -161,7 +161,7 @@ function beforeLocations(scope: SiteScope): Statements {
   return [
     ...probeRewrite(scope),
     ...siteCors(scope),
-    ...declareLimitVariables(scope),
+    ...declareVariables(scope.operatorLimits.variables),
     ...longNameGuards(scope),
     ...pathLengthGuard(scope),
     ...foreignCertificateGuard(scope),

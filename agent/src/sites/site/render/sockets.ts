@@ -21,8 +21,8 @@
 import { isIPv6 } from 'node:net'
 import { addressText } from '../../../lib/os/sockets.ts'
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../nginx/config/listen.ts'
+import type { HostListener } from '../../../nginx/host-listeners.ts'
 import type { OperatorListen, OperatorSockets } from '../../compiler/operator/neighbours.ts'
-import type { Listener } from '../../compiler/site-renderer.ts'
 
 export interface Socket {
   readonly address: string
@@ -49,7 +49,7 @@ interface PortRequest {
   readonly address: string | null
   readonly hasIpv6: boolean
   /** The sockets that are open on this host now, whether by nginx or by another program. */
-  readonly listeners: readonly Listener[]
+  readonly listeners: readonly HostListener[]
   /** Advice on how to get another port, such as `change the setting sites.http`. */
   readonly remedy: string
 }
@@ -82,22 +82,16 @@ export function planPort(
   // A port that only `stream {}` or `mail {}` uses is not available.
   const nonHttpLine = neighbours.otherListens.find(line => line.port === port)
   if (nonHttpLine && operatorLines.length === 0)
-    return {
-      sockets: [],
-      problem: `${nonHttpLine.position} uses port ${port}: ${remedy}`,
-    }
+    return unavailable(`${nonHttpLine.position} uses port ${port}: ${remedy}`)
 
   const candidates = (addresses ?? addressesFor(request, operatorLines, nonHttpLine)).map(
-    address => {
-      return { address, port, shared: operatorLines.filter(line => line.address === address) }
-    },
+    address => ({ address, port, shared: operatorLines.filter(line => line.address === address) }),
   )
   const dualStack = operatorLines.find(isDualStack)
   if (dualStack && request.address !== null && candidates.some(({ shared }) => shared.length === 0))
-    return {
-      sockets: [],
-      problem: `${dualStack.position} has "ipv6only=off", so sites cannot listen on ${request.address}: remove either that parameter or the setting sites.address`,
-    }
+    return unavailable(
+      `${dualStack.position} has "ipv6only=off", so sites cannot listen on ${request.address}: remove either that parameter or the setting sites.address`,
+    )
 
   const checked = candidates.map(socket => ({ socket, fault: faultOf(socket, request) }))
   const sockets = checked.flatMap(({ socket, fault }) => (fault === '' ? socket : []))
@@ -223,7 +217,7 @@ function faultOf({ address, port, shared }: Socket, request: PortRequest): strin
   if (first === undefined) {
     const onSamePort = request.listeners.filter(listener => listener.port === port)
     const isOpen = onSamePort.some(listener => listener.isOfNginx && listener.address === address)
-    const isInTheWay = (listener: Listener) =>
+    const isInTheWay = (listener: HostListener) =>
       !listener.isOfNginx &&
       (request.address === null || [address, ANY_IPV4, ANY_IPV6].includes(listener.address))
     return !isOpen && onSamePort.some(isInTheWay)
@@ -244,4 +238,8 @@ function faultOf({ address, port, shared }: Socket, request: PortRequest): strin
 export function listenText({ address, port }: Pick<Socket, 'address' | 'port'>): string {
   if (address === ANY_IPV4) return `${port}`
   return addressText({ host: address, port })
+}
+
+export function unavailable(problem: string): PortPlan {
+  return { sockets: [], problem }
 }

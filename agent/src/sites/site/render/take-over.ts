@@ -32,7 +32,7 @@ import { namesOf, poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { isSmall } from '../../model/sites/size.ts'
 import { isStream } from '../../model/sites/streams.ts'
-import { cachingModules } from './cache.ts'
+import { cachingModules, usesCache } from './cache.ts'
 import { cacheBytesOf, cachePathDirective } from './cache-zones.ts'
 import type { SiteContext } from './context.ts'
 import { NAME_CHARS_USUAL } from './hash-sizes.ts'
@@ -44,6 +44,9 @@ const CERTIFICATE_NOTE: readonly string[] = [
   "It needs the site's certificate. Before you remove the site, give each edge that has this file",
   'the label for that: raft-nginx gateway label EDGE certificates=without-site',
 ]
+const CACHE_NOTE = `Give the cache a directory; this one is in nginx's prefix.
+It inherits proxy_cache_valid, proxy_cache_methods and proxy_ignore_headers from http {}.
+If you have such lines there, check that they store no personal responses.`
 
 const LOG_FOLDER = '/var/log/nginx'
 /** The file may be used on any host, so its zones must suit the largest pages of memory. */
@@ -148,41 +151,17 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     ...caching.map(module => {
       const zone = context.cacheZoneOf(module)
       const bytes = cacheBytesOf(site, settings.cacheMb) / caching.length
-      return cachePathDirective(
-        { module, name: zone, directory: `cache-${zone}`, bytes },
-        PAGE_KB_MAX,
-      )
+      const cache = { module, name: zone, directory: `cache-${zone}`, bytes }
+      return cachePathDirective(cache, PAGE_KB_MAX)
     }),
   ]
 
   // The opening comment lists what the operator must do or adapt.
-  const notes = [...takeOverInstructions(id, site), ...[...files].flatMap(fileNote)]
-  if (contains(server, 'resolver')) notes.push('', 'Give the line "resolver" your name server.')
-  if (contains(server, 'access_log')) notes.push('', 'Give the line "access_log" your log file.')
-  if (contains(http, 'upstream'))
-    notes.push('', 'The socket in "upstream" must be the setting server.socket, followed by .site.')
-  if (caching.length > 0)
-    notes.push(
-      '',
-      "Give the cache a directory; this one is in nginx's prefix.",
-      'It inherits proxy_cache_valid, proxy_cache_methods and proxy_ignore_headers from http {}.',
-      'If you have such lines there, check that they store no personal responses.',
-    )
-  if (context.names.some(siteName => siteName.length > NAME_CHARS_USUAL))
-    notes.push('', 'A name this long needs "server_names_hash_bucket_size 512;" in http {}.')
-  if (hasTls)
-    notes.push('', 'From nginx 1.25.1, write "http2 on;" in place of the word in "listen".')
-  if (site.catchAll) notes.push('', 'For the unknown names, add "default_server" to each "listen".')
-  if (site.http3)
-    notes.push(
-      '',
-      '"quic" needs nginx 1.25. Exactly one such line of each address needs "reuseport".',
-    )
-  if (site.clientCertificates)
-    notes.push(
-      '',
-      'It refuses resumed TLS sessions, so its ports must have no "ssl_session_cache".',
-    )
+  const notes = [
+    ...takeOverInstructions(id, site),
+    ...[...files].flatMap(fileNote),
+    ...adviceFor(id, site, [...http, ...server]),
+  ]
 
   // The server block has a placeholder for the site's rate limits, which the second argument of
   // `print` fills. Setting `SITE_LIMIT_VARIABLE` there keeps the site's stored rate limits active
@@ -218,17 +197,34 @@ function listenDirectives(id: string, site: Site, settings: Config['sites']): St
     port => port !== settings.http && port !== settings.https,
   )
 
-  const socketsOn = (...ports: readonly number[]) =>
-    ports.flatMap(port => addresses.map(address => ({ address, port })))
-  const withoutTls = socketsOn(settings.http, ...when(!hasTls, ...additionalPorts)).map(socket =>
-    listen(socket),
-  )
-  const withTls = socketsOn(settings.https, ...additionalPorts).map(socket =>
-    listen(socket, 'ssl', 'http2'),
-  )
-  const quic = when(site.http3, ...socketsOn(settings.https)).map(socket => listen(socket, 'quic'))
+  const lines = (ports: readonly number[], ...parameters: readonly string[]): Statements =>
+    ports.flatMap(port => addresses.map(address => listen({ address, port }, ...parameters)))
+  if (!hasTls) return lines([settings.http, ...additionalPorts])
   return [
-    ...withoutTls,
-    ...when(hasTls, ...withTls, ...quic, certificateDirective(siteFileName(id))),
+    ...lines([settings.http]),
+    ...lines([settings.https, ...additionalPorts], 'ssl', 'http2'),
+    ...when(site.http3, ...lines([settings.https], 'quic')),
+    certificateDirective(siteFileName(id)),
   ]
+}
+
+/** Returns a paragraph for each thing that the operator has to adapt in these statements. */
+function adviceFor(id: string, site: Site, statements: Statements): string[] {
+  const has = (name: string): boolean => contains(statements, name)
+  const paragraphs = [
+    has('resolver') && 'Give the line "resolver" your name server.',
+    has('access_log') && 'Give the line "access_log" your log file.',
+    has('upstream') &&
+      'The socket in "upstream" must be the setting server.socket, followed by .site.',
+    resolveLocations(site).some(usesCache) && CACHE_NOTE,
+    namesOf(id, site).some(name => name.length > NAME_CHARS_USUAL) &&
+      'A name this long needs "server_names_hash_bucket_size 512;" in http {}.',
+    site.tls !== 'off' && 'From nginx 1.25.1, write "http2 on;" in place of the word in "listen".',
+    site.catchAll && 'For the unknown names, add "default_server" to each "listen".',
+    site.http3 &&
+      '"quic" needs nginx 1.25. Exactly one such line of each address needs "reuseport".',
+    site.clientCertificates &&
+      'It refuses resumed TLS sessions, so its ports must have no "ssl_session_cache".',
+  ]
+  return paragraphs.flatMap(paragraph => (paragraph ? ['', paragraph] : []))
 }

@@ -3,13 +3,13 @@
  * versions and ciphers, and the redirect from HTTP to HTTPS. Where the operator's `http {}`
  * (`inherited`) sets versions or ciphers, that setting is kept.
  */
+
 import {
   type Directive,
   directive,
   entry,
   ifBlock,
   include,
-  map,
   type Statements,
   when,
 } from '../../compiler/output/directives.ts'
@@ -18,6 +18,7 @@ import { COMPILED_LINK } from '../../model/rules/compiled.ts'
 import { defaultsOf } from '../../model/sites/options/defaults.ts'
 import { isForwarded, type Ports } from '../../model/sites/ports.ts'
 import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
+import { namedMap } from './variables.ts'
 
 /** The ciphers for TLS 1.2. TLS 1.0 and 1.1 cannot use any of these ciphers. */
 export const CIPHERS = ['AES128-GCM-SHA256', 'AES256-GCM-SHA384', 'CHACHA20-POLY1305'].flatMap(
@@ -41,7 +42,7 @@ export function certificateDirective(folder: string | undefined): Directive {
   return include(`${COMPILED_LINK}/certificates/${folder}/*.conf`)
 }
 
-export function tlsVersions(inherited: SiteContext['inherited']): Statements {
+export function tlsVersions(inherited: { has(name: string): boolean }): Statements {
   return when(!inherited.has('ssl_protocols'), directive('ssl_protocols', 'TLSv1.2', 'TLSv1.3'))
 }
 
@@ -66,19 +67,13 @@ export function tlsCiphers({ site, inherited, defaults }: SiteScope): Statements
 export function httpsPortOf(ports: Ports): Value {
   const port = text(`:${ports.https}`)
   if (isForwarded(ports))
-    return variable('rn_https_port', [
-      map('$http_host', 'rn_https_port', [entry('~:[0-9]+$', port)]),
-    ])
+    return namedMap('rn_https_port', variable('http_host'), [entry('~:[0-9]+$', port)])
   return ports.https === 443 ? text('') : port
 }
 
 /** Redirects plain HTTP to HTTPS. ACME challenges are served before these lines run. */
 export function httpsRedirect({ httpsPort }: SiteContext): Statements {
   if (httpsPort === null) return []
-  return [
-    ifBlock(
-      ['$raft_scheme', '=', 'http'],
-      [directive('return', 308, template`https://$host${httpsPort}$request_uri`)],
-    ),
-  ]
+  const target = template`https://$host${httpsPort}$request_uri`
+  return [ifBlock(['$raft_scheme', '=', 'http'], [directive('return', 308, target)])]
 }

@@ -10,6 +10,7 @@
  * backends, and `balance` its balancing method. `balance.cookie` is the name of the cookie for
  * sticky sessions.
  */
+
 import { hash } from 'node:crypto'
 import type { BackendGroup } from '../../../types/njs-types.ts'
 import {
@@ -32,7 +33,7 @@ import { template, text, type Value, variable, verbatim } from '../../compiler/o
 import type { Backends } from '../../model/pools/route.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
 import { backendTls } from './backend-tls.ts'
-import { HTTP_ZONE } from './backend-zone.ts'
+import { type BackendZone, HTTP_ZONE } from './backend-zone.ts'
 import type { SiteContext } from './context.ts'
 import { escapeRegex } from './escapes.ts'
 import { nginxModuleOf } from './protocols.ts'
@@ -159,10 +160,14 @@ function upstreamBlockLines(backends: Backends): Statements {
       directive('hash', hashKey(balance.hash), 'consistent'),
       ...serverLines(backends, NEVER_AVOID),
     ]
+  return balancedLines(backends, HTTP_ZONE)
+}
+
+/** The lines for round robin or `least_conn`. Through the zone, all workers share the state of the backends. */
+export function balancedLines(backends: Backends, zone: BackendZone): Statements {
+  const { backups, balance } = backends
   return [
-    // Through this `zone` line, all workers share the state of the backends. `AVOID_AFTER_FAILURE`
-    // has the parameters `max_fails` and `fail_timeout`.
-    HTTP_ZONE.line,
+    zone.line,
     ...when(balance?.least, directive('least_conn')),
     ...serverLines(backends, ...AVOID_AFTER_FAILURE),
     ...when(!backups, comment('If all have just failed, nginx tries them anyway.')),

@@ -3,10 +3,21 @@
  * returns a `Value`: the name to use in a directive, with its definition attached. The compiler
  * writes a definition at http level, once, if some site uses the value.
  */
+
 import { hash } from 'node:crypto'
-import { block, directive, entry, map, type Statements } from '../../compiler/output/directives.ts'
+import {
+  block,
+  directive,
+  entry,
+  ifBlock,
+  map,
+  type Statements,
+  set,
+  when,
+} from '../../compiler/output/directives.ts'
 import { type Value, variable, verbatim } from '../../compiler/output/values.ts'
 import { formatNetwork, parseNetwork } from '../../model/network.ts'
+import { variableOf } from '../../model/rules/kind.ts'
 
 /**
  * The number of hexadecimal digits of the digest that go into a variable's name. With this many
@@ -64,4 +75,20 @@ export function limitZone(
 ): Value {
   const zone = directive('limit_conn_zone', key, verbatim(`zone=${name}:${size}`))
   return { source: name, definitions: [{ name, statements: [...comments, zone] }] }
+}
+
+/** This variable is always empty, so a block `if ($rn_never)` never runs. */
+const NEVER = settableVariable('rn_never')
+
+/**
+ * Declares variables of the operator's that a site uses, by `set` lines that never run. nginx then
+ * still starts after the operator has deleted one.
+ */
+export function declareVariables(names: readonly string[]): Statements {
+  const declarations = names.map(name => set(name, ''))
+  return when(names.length > 0, ifBlock([NEVER], declarations))
+}
+
+export function responseHeader(name: string): Value {
+  return variable(`upstream_${variableOf(`header:${name}`)}`)
 }

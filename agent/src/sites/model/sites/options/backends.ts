@@ -14,6 +14,9 @@ import {
 
 export const SERVER = scalar(({ LINE }) => LINE.max(300))
 
+/** For the options that become settings of the site's own pool. */
+const OF_OWN_POOL = { scope: 'target', targets: ['to', 'php'], isStored: false } as const
+
 export function speaksTls({ protocol, to }: Fields): boolean {
   return [protocol, to].flat().some(text => /^(?:https|grpcs)(?:$|:\/)/.test(String(text)))
 }
@@ -40,9 +43,7 @@ export const BACKENDS = {
       example: ['10.0.0.8:80', '10.0.0.9:80*3'],
     }),
     check: option({
-      scope: 'target',
-      targets: ['to', 'php'],
-      isStored: false,
+      ...OF_OWN_POOL,
       type: orOff(scalar(({ LINE }) => LINE.max(1001))),
       flag: '--check <path>',
       help: 'check each backend with a GET of this path, or "tcp" or "udp"',
@@ -58,9 +59,7 @@ export const BACKENDS = {
       example: '/health',
     }),
     checkPort: option({
-      scope: 'target',
-      targets: ['to', 'php'],
-      isStored: false,
+      ...OF_OWN_POOL,
       type: PORT,
       flag: '--check-port <port>',
       help: 'send the health check to this port of each backend',
@@ -70,9 +69,7 @@ export const BACKENDS = {
       example: 8008,
     }),
     backup: option({
-      scope: 'target',
-      targets: ['to', 'php'],
-      isStored: false,
+      ...OF_OWN_POOL,
       type: list(SERVER, { max: ({ BACKENDS_MAX }) => BACKENDS_MAX }),
       flag: '--backup <backend...>',
       help: 'backends that get requests only while the others are unavailable',
@@ -80,9 +77,7 @@ export const BACKENDS = {
       example: ['10.0.1.8:80', '10.0.1.9:80'],
     }),
     balance: option({
-      scope: 'target',
-      targets: ['to', 'php'],
-      isStored: false,
+      ...OF_OWN_POOL,
       type: scalar(({ BALANCE }) => BALANCE),
       flag: '--balance <method>',
       help: `how a backend is chosen: ${BALANCE_WORDS}. Without it, a UDP session returns to its backend`,
@@ -91,9 +86,7 @@ export const BACKENDS = {
       example: 'least-conn',
     }),
     slowStart: option({
-      scope: 'target',
-      targets: ['to', 'php'],
-      isStored: false,
+      ...OF_OWN_POOL,
       type: DURATION,
       flag: '--slow-start <duration>',
       help: 'a backend that is new or back reaches its weight in this time',

@@ -1,5 +1,5 @@
 import { type Fields, type OptionGroup, objectOption, option, valueAt } from './option.ts'
-import { DURATION, HEADER_NAME, list, SWITCH, scalar } from './value-types.ts'
+import { DURATION, HEADER_NAME, list, METHOD, SWITCH, scalar } from './value-types.ts'
 
 export const CORS_METHODS: readonly string[] = ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE']
 export const CORS_MAX_AGE = '10m'
@@ -22,11 +22,6 @@ const ORIGIN = scalar(
       .toLowerCase()
       .replace(/\/$/, '')
       .replace(/^(http:.*):80$|^(https:.*):443$/, '$1$2'),
-)
-
-const METHOD = scalar(
-  ({ z }) => z.string().regex(/^[A-Z][A-Z_-]{0,19}$/, 'must be a method such as PUT'),
-  text => text.toUpperCase(),
 )
 
 function hasOrigins(values: Fields): boolean {

@@ -1,5 +1,5 @@
 import { type OptionGroup, objectOption, option } from './option.ts'
-import { integer, list, map, PATH, SWITCH, scalar } from './value-types.ts'
+import { integer, list, METHOD, map, PATH, SWITCH, scalar } from './value-types.ts'
 
 /** nginx closes the connection for these, or takes them for errors of its own. */
 const RESERVED = [408, 444, 494, 495, 496, 497, 498, 499]
@@ -10,11 +10,6 @@ const WITHOUT_BODY: readonly unknown[] = [204, 205]
 function isError(status: number): boolean {
   return status >= 400 && status <= 599 && !RESERVED.includes(status)
 }
-
-const METHOD = scalar(
-  ({ z }) => z.string().regex(/^[A-Z][A-Z_-]{0,19}$/, 'must be a method such as POST'),
-  text => text.toUpperCase(),
-)
 
 /** The limits keep the expression for all of them within nginx's 4 kB for a word. */
 const USER_AGENTS = list(

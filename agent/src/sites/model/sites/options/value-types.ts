@@ -188,3 +188,8 @@ export const HTML: ValueType<string> = {
   // A page that is given as text has a space or a tag.
   namesFile: argument => /^(?:-|[^\s<]*\/[^\s<]*|[^<]+\.(?:html?|txt))$/i.test(argument),
 }
+
+export const METHOD = scalar(
+  ({ z }) => z.string().regex(/^[A-Z][A-Z_-]{0,19}$/, 'must be a method such as POST'),
+  text => text.toUpperCase(),
+)

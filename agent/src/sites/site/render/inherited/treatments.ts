@@ -1,8 +1,10 @@
 /** Applies table.ts to the lines of the operator's `http {}` or `stream {}`. */
+
 import { type Directive, shown } from '../../../../nginx/config/syntax.ts'
 import type { Neighbours } from '../../../compiler/operator/neighbours.ts'
 import { contains, directive, type Statements } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
+import type { Statement } from '../../../model/rules/directives.ts'
 import { type Finding, INHERITED_TOPIC } from '../../../model/rules/findings.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { type Heir, IN_HTTP, IN_STREAM, type Named, type Treatment } from './table.ts'
@@ -30,7 +32,7 @@ export class Inheritance {
   readonly #named: (readonly [line: Directive, treatment: Named])[] = []
 
   constructor(block: Block, lines: readonly Directive[]) {
-    const resets: Statements[number][] = []
+    const resets: Statement[] = []
     const seen = new Map<string, readonly Treatment[]>()
     for (const line of lines) {
       const values = line.args.join(' ')

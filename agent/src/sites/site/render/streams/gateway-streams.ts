@@ -12,6 +12,7 @@
 
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../../nginx/config/listen.ts'
 import { childrenOf } from '../../../../nginx/config/syntax.ts'
+import type { BoundAddress } from '../../../../nginx/host-listeners.ts'
 import type { Config } from '../../../../platform/settings/config.ts'
 import type { BackendGroup } from '../../../../types/njs-types.ts'
 import { siteFileName, streamFolderOf } from '../../../compiler/generation-part.ts'
@@ -19,7 +20,7 @@ import { lineFault, moduleFault, portFault } from '../../../compiler/operator/st
 import { comment, type Statements, when } from '../../../compiler/output/directives.ts'
 import { print } from '../../../compiler/output/print.ts'
 import { digestOfRoute, type PlainPools } from '../../../compiler/plain-pools.ts'
-import type { BoundAddress, Gateway, SiteSelection } from '../../../compiler/site-renderer.ts'
+import type { Gateway, SiteSelection } from '../../../compiler/site-renderer.ts'
 import type { SiteBudget } from '../../../model/gateways/capacity.ts'
 import { type Backends, streamKeyOf } from '../../../model/pools/route.ts'
 import { COMPILED_LINK } from '../../../model/rules/compiled.ts'

@@ -9,6 +9,7 @@
  *
  * nginx refuses a reload that gives a zone another key, so a new key needs a new name.
  */
+
 import {
   comment,
   directive,
@@ -25,6 +26,7 @@ import {
   type SiteBudget,
   sessionLimitOf,
 } from '../../../model/gateways/capacity.ts'
+import type { Statement } from '../../../model/rules/directives.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import type { Transport } from '../../../model/sites/streams.ts'
 
@@ -88,10 +90,10 @@ export function ownClientLimit({ id, site }: { readonly id: string; readonly sit
   }
 }
 
-function zone(name: string, key: string, size: string): Statements[number] {
+function zone(name: string, key: string, size: string): Statement {
   return directive('limit_conn_zone', verbatim(key), verbatim(`zone=${name}:${size}`))
 }
 
-function limit(zoneName: string, count: number): Statements[number] {
+function limit(zoneName: string, count: number): Statement {
   return directive('limit_conn', verbatim(zoneName), count)
 }

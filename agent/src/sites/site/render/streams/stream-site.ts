@@ -4,6 +4,7 @@
  * gateway-streams.ts calls this file.
  */
 
+import type { BoundAddress } from '../../../../nginx/host-listeners.ts'
 import {
   block,
   comment,
@@ -15,7 +16,6 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { AVOID_AFTER_FAILURE } from '../../../compiler/output/upstreams.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
-import type { BoundAddress } from '../../../compiler/site-renderer.ts'
 import type { SiteBudget } from '../../../model/gateways/capacity.ts'
 import type { Backends } from '../../../model/pools/route.ts'
 import type { Site } from '../../../model/sites/site.ts'
@@ -27,11 +27,12 @@ import {
   udpResponsesOf,
 } from '../../../model/sites/streams.ts'
 import { RING_WEIGHT_MAX } from '../../../pools/feature.ts'
+import { addressList } from '../access.ts'
 import { STREAM_ZONE } from '../backend-zone.ts'
 import { includeSnippet } from '../context.ts'
-import { listenText } from '../sockets.ts'
-import { CIPHERS } from '../tls.ts'
-import { serverLines } from '../upstreams.ts'
+import { listen } from '../listeners.ts'
+import { CIPHERS, tlsVersions } from '../tls.ts'
+import { balancedLines, serverLines } from '../upstreams.ts'
 import { ATTEMPTS_MAX, NO_BACKEND, upstreamNameOf } from './stream-block.ts'
 import { ownClientLimit, streamLimits } from './stream-limits.ts'
 
@@ -104,23 +105,18 @@ function upstreamLines(context: StreamContext): Statements {
   if (servers.length === 1 && backups === undefined) return serverLines(backends)
   // Through this `zone` line, all workers share the state of the backends. `AVOID_AFTER_FAILURE`
   // has the parameters `max_fails` and `fail_timeout`.
-  const zone = STREAM_ZONE.line
 
   // nginx does not allow `backup` together with `hash`, so the backups are left out. They are still
   // used: once the health check has taken all other backends out, `servers` lists the backups
   // instead.
   if (balance?.hash === 'remote_addr')
     return [
-      zone,
+      STREAM_ZONE.line,
       directive('hash', '$remote_addr', 'consistent'),
       ...serverLines(backends, ...AVOID_AFTER_FAILURE),
     ]
   return [
-    zone,
-    ...when(balance?.least, directive('least_conn')),
-    ...serverLines(backends, ...AVOID_AFTER_FAILURE),
-    ...when(!backups, comment('If all have just failed, nginx tries them anyway.')),
-    ...serverLines(backups ?? backends, 'backup', 'max_fails=0'),
+    ...balancedLines(backends, STREAM_ZONE),
     ...when(hashesSessions(context), ...sessionHashLines(backends)),
   ]
 }
@@ -131,16 +127,13 @@ function serverBlockLines(
   context: StreamContext,
 ): Statements {
   const { site, resets } = context
-  const { allow, deny = [] } = site.access ?? {}
   const switchedOff = resets.filter(
     line => !(site.proxyProtocol && contains([line], 'proxy_protocol')),
   )
   return [
     ...(transport === 'tcp' ? tcpLines(sockets, context) : udpLines(sockets, context)),
     ...switchedOff,
-    ...deny.map(network => directive('deny', verbatim(network))),
-    ...(allow ?? []).map(network => directive('allow', verbatim(network))),
-    ...when(allow, directive('deny', 'all')),
+    ...addressList(site.access),
     ...passLines(transport, context),
   ]
 }
@@ -177,7 +170,7 @@ function tlsLines({ pem, inherited }: StreamContext): Statements {
   return [
     directive('ssl_certificate', verbatim(pem)),
     directive('ssl_certificate_key', verbatim(pem)),
-    ...when(!inherited.has('ssl_protocols'), directive('ssl_protocols', 'TLSv1.2', 'TLSv1.3')),
+    ...tlsVersions(inherited),
     ...when(!inherited.has('ssl_ciphers'), directive('ssl_ciphers', verbatim(CIPHERS.join(':')))),
   ]
 }
@@ -205,8 +198,4 @@ function passLines(transport: Transport, context: StreamContext): Statements {
       includeSnippet('traffic-only'),
     ),
   ]
-}
-
-function listen(socket: BoundAddress, ...parameters: readonly string[]): Statements[number] {
-  return directive('listen', ...[listenText(socket), ...parameters].map(verbatim))
 }
