@@ -4,7 +4,6 @@
  *     syntax.ts, dump.ts   text -> directives, with included files in place
  *     server.ts            a `server` block: listen.ts, server-name.ts, location.ts
  *     includes.ts          which `include` directives are ours
- *     pure/pcre.ts          nginx's regular expressions in JavaScript
  *
  * Servers, listens and locations are directives with further fields, so each has its file and line. No code outside this folder
  * reads the arguments of `listen`, `server_name` or `location`. test/nginx/config compares the model with a real nginx.

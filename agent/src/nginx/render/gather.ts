@@ -113,7 +113,7 @@ interface EdgeDefaults {
 }
 
 /**
- * Returns null if edge reads are off, or `auto` and this nginx does not support them.
+ * Returns null if memory reads are off, or `auto` and this nginx does not support them.
  * @throws Error if a size is given and this nginx does not support them
  */
 function edgeOptionsFrom(line: CommandLine, defaults: EdgeDefaults): RenderOptions['edge'] {

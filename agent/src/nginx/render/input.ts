@@ -79,7 +79,7 @@ export interface TrafficOptions {
   readonly logBytesMax: number
 }
 
-/** Edge reads: needs nginx with `js_shared_dict_zone` (njs 0.8.0 or later). */
+/** Memory reads: needs nginx with `js_shared_dict_zone` (njs 0.8.0 or later). */
 export interface EdgeOptions {
   /** size of the shared memory in nginx's notation: `64m` */
   readonly size: string
@@ -214,7 +214,7 @@ function validateOptions(options: RenderOptions): string[] {
     checkSocket('fill socket', edge.socket, SOCKET_PATH_BYTES_MAX)
     check(
       /^[1-9][0-9]{0,6}m$/.test(edge.size),
-      `edge reads ${quoted(edge.size)}: must be a size in megabytes, such as 64m`,
+      `memory reads ${quoted(edge.size)}: must be a size in megabytes, such as 64m`,
     )
     check(
       isInteger(edge.staleMaxMs, 1, 86_400_000),

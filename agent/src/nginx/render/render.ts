@@ -47,8 +47,8 @@ const BODY_FILTERS_OFF = new Map([
   ['addition', 'addition_types application/x-none;'],
 ])
 
-/** nginx tests the sign of each of them in turn. The script finds other leaders. */
-const SIGNED_PEERS_MAX = 16
+/** nginx tests the heartbeat file of each of them in turn. The script finds other leaders. */
+const HEARTBEAT_PEERS_MAX = 16
 
 /** Templates that need shared dictionaries. */
 const EDGE_ONLY = /(?:^|\/)(?:edge-|rules-agent)[^/]*$/
@@ -105,7 +105,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['upstreams', [...peers].map(([id, server]) => upstream(id, server, options)).join('\n')],
     ['noted_file', notedFilePath(options.socket)],
     ['signs', heartbeatFilesPath(options.socket)],
-    ['leaders', [...peers.keys()].slice(0, SIGNED_PEERS_MAX).map(signRule).join('\n    ')],
+    ['leaders', [...peers.keys()].slice(0, HEARTBEAT_PEERS_MAX).map(heartbeatRule).join('\n    ')],
     ['members', members.map(idAndAddress).join(',')],
     ['pages', [...new Set(options.pageOrigins)].map(pageRule).join('\n    ')],
     ['tracing', options.tracing ? tracingHeader(input.self) : ''],
@@ -145,7 +145,7 @@ function upstreamsOf(input: RenderInput): ReadonlyMap<string, string> {
 }
 
 /** For an agent that does not forward writes: a line that sends them to this member while it leads. */
-function signRule(id: string): string {
+function heartbeatRule(id: string): string {
   return `if (-f $raft_ways/to.${id}) { set $raft_upstream raft_to_${id}; set $raft_leader "${id}"; return 416; }`
 }
 

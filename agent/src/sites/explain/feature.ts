@@ -111,7 +111,7 @@ async function predict(
   if (gateway !== undefined && gateway !== service.agent.config.nodeId)
     return askEdge(service.agent.gather, gateway, body)
   try {
-    // These modules are loaded at their first use. A `tcp://` or `udp://` URL describes a
+    // These files are loaded at their first use. A `tcp://` or `udp://` URL describes a
     // connection, and any other URL describes an HTTP request.
     const { parseConnectionUrl, explainConnection } = await import('./stream-steps.ts')
     const { explain } = await import('./explain.ts')
@@ -232,7 +232,6 @@ async function collectWorld(service: Service): Promise<World> {
             .map(kind => ruleSet.rowsOf(kind).rows.get(name))
             .find(text => text !== undefined),
     debtOf: key => buckets.debtOf(key, agent.clock.now()),
-    // The "servers" of a pool are its backends.
     serversOf: pool => backendsOfPool(rules.here, pool),
     certificateFor: host => certificates.servedFor(host),
     certificateOf: (id, site) => certificates.stateOf(id, site).summary,

@@ -5,7 +5,6 @@
  *
  * The `World` has the gateway's rules and state, and `scene` is the input of the script. The
  * `Trail` collects the steps that the command prints, and its `facts` record what has been chosen.
- * The types and reason codes call a backend a "server".
  */
 
 import type { PoolRow } from '../../types/njs-types.ts'

@@ -343,7 +343,7 @@ function directoryFault({
 }
 
 /**
- * Returns the outcome of a location that uses no backend: a module, a fixed response, a redirect or a file.
+ * Returns the outcome of a location that uses no backend: a machine, a fixed response, a redirect or a file.
  */
 function outcomeWithoutBackend(request: LocatedRequest): Outcome {
   const { trail, location, locations } = request

@@ -87,8 +87,7 @@ export class Trail {
   /**
    * Adds a step. `effect` says whether the step lets the request pass, may answer the request, or
    * answers the request.
-   * @param stage the step's label, such as `site` or `access`. It is unrelated to the stages of a
-   * rollout.
+   * @param stage the step's label, such as `site` or `access`
    */
   note(
     stage: string,

@@ -20,8 +20,7 @@ export const LIMITS: Feature<LimitCounts, RuleBook | null> = {
   start(agent, rules) {
     if (rules === null) return null
     const { config, node, peers, tree, clock, logger } = agent
-    // `socket` is the unix socket through which the agent reaches nginx's shared memory. The
-    // settings `edge.*` are about shared memory, not about edges.
+    // `socket` is the unix socket through which the agent reaches nginx's shared memory.
     const { socket } = config.edge
     const kinds = new Map(rules.kinds.map(kind => [kind.name, kind]))
     const counts = new CountExchange({

@@ -53,8 +53,6 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
 
       // These are the agent's socket and nginx's fill socket, which no rule may use as a backend.
       // The fill socket is the unix socket through which the agent writes nginx's shared memory.
-      // Despite their name, the settings `edge.*` configure that memory, and have nothing to do
-      // with edge nodes.
       const ownSockets = [config.server.socket, config.edge.socket].filter(path => path !== null)
       // The book learns of changed keys from this feed.
       const feed = engine.changes

@@ -6,7 +6,7 @@ export default function (r: NginxHTTPRequest): void {
   const variables = r.variables
   const status = +(variables.raft_verdict as string) || 404
   variables.raft_verdict = ''
-  // Only a site with a module sets this variable. An `EventSource` gives up after a 429, but not after a closed connection.
+  // Only a site with a machine sets this variable. An `EventSource` gives up after a 429, but not after a closed connection.
   if (status === 429 && variables.rn_watcher) {
     r.return(444)
     return

@@ -1,8 +1,8 @@
 import signIn from './sign-in.ts'
 
 /**
- * Responds to a visitor whom a site's access service has refused, if the site asks a module. `auth_request` can only say 401 or 403, so
- * `$rn_auth_status` has the module's status, and `$rn_auth_body` the media type and the base64 of its body.
+ * Responds to a visitor whom a site's access service has refused, if the site asks a machine. `auth_request` can only say 401 or 403, so
+ * `$rn_auth_status` has the machine's status, and `$rn_auth_body` the media type and the base64 of its body.
  */
 export default function (r: NginxHTTPRequest): void {
   const variables = r.variables

@@ -25,8 +25,7 @@ export function localGateway(
 ): LocalGateway {
   const reporter = new Reporter()
   // `gateway` is the address of this node's nginx, if the settings give one. `config.edge.socket`
-  // is the socket through which the agent writes into nginx's shared memory. Despite its name, it
-  // is unrelated to edge nodes.
+  // is the socket through which the agent writes into nginx's shared memory.
   const gateway = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
 
   // A node counts as a gateway if any of its settings refers to an nginx.

@@ -37,7 +37,7 @@ export interface ResolvedLocation extends InheritedSettings {
   readonly usual?: ResolvedLocation | undefined
   /** Its responses are buffered although no option asks for that. */
   readonly isBufferedByDefault?: boolean | undefined
-  /** The option `bodySize`, if it allows more than the location's module takes. */
+  /** The option `bodySize`, if it allows more than the location's machine takes. */
   readonly ignoredBodySize?: string | undefined
 }
 
@@ -140,7 +140,7 @@ function resolveAll(site: Site): Resolved {
   return [complete(whole), ...others.map(complete)]
 }
 
-/** A module gets whole requests without the path's prefix. It knows that prefix, and its responses may be streams. */
+/** A machine gets whole requests without the path's prefix. It knows that prefix, and its responses may be streams. */
 function machineSettings({
   bodySize = MACHINE_BODY_SIZE,
 }: SiteLocation): Partial<ResolvedLocation> {

@@ -1,7 +1,7 @@
-/** The deployed state machines ("modules") that a site names. */
+/** The deployed state machines ("machines") that a site names. */
 
 export const MACHINE_NAME = /^[a-z0-9-]{1,32}$/
-const MODULE_URL = /^machine:([a-z0-9-]{1,32})(\/[\w.~%/?&=+,:@-]*)$/
+const MACHINE_URL = /^machine:([a-z0-9-]{1,32})(\/[\w.~%/?&=+,:@-]*)$/
 
 export interface MachineRoute {
   readonly name: string
@@ -9,9 +9,9 @@ export interface MachineRoute {
   readonly target: string
 }
 
-/** Parses the URL of an access service, such as `machine:keys/check`. Null if it names no module. */
+/** Parses the URL of an access service, such as `machine:keys/check`. Null if it names no machine. */
 export function machineRouteOf(url = ''): MachineRoute | null {
-  const [, name, target] = MODULE_URL.exec(url) ?? []
+  const [, name, target] = MACHINE_URL.exec(url) ?? []
   return name && target ? { name, target } : null
 }
 
@@ -21,7 +21,7 @@ interface Location {
   readonly access?: { readonly service?: { readonly url: string } | undefined } | undefined
 }
 
-/** Whether nginx passes the location's requests on: to backends, or to a module. */
+/** Whether nginx passes the location's requests on: to backends, or to a machine. */
 export function isProxied({ pool, machine }: Location): boolean {
   return (pool ?? machine) !== undefined
 }
@@ -30,13 +30,13 @@ export function accessMachineOf({ access }: Location): string | undefined {
   return machineRouteOf(access?.service?.url)?.name
 }
 
-/** The URL of the location's access service, unless that is a module. */
+/** The URL of the location's access service, unless that is a machine. */
 export function webServiceOf({ access }: Location): URL | undefined {
   const url = access?.service?.url
   return url === undefined || machineRouteOf(url) ? undefined : new URL(url)
 }
 
-/** The modules without which the location serves nobody. */
+/** The machines without which the location serves nobody. */
 export function machinesOf(location: Location): string[] {
   return [location.machine, accessMachineOf(location)].filter(name => name !== undefined)
 }

@@ -7,13 +7,8 @@
  * same files, but with copies of the log formats, in which variables such as `$request` are
  * replaced by `map` variables that cut off the query. The query is kept only if every location that
  * handled the request allows logging it. A request that ends before it reaches a location is logged
- * without its query. A site that names a module uses such copies too, in which the value of
+ * without its query. A site that names a machine uses such copies too, in which the value of
  * `?token=` is `***`.
- *
- * The renderer's `scope` describes the site and its gateway. `scope.hasTraffic` is true if the
- * gateway writes traffic logs. `scope.cacheZone` is, despite its name, only a prefix for the names
- * of log formats. A `Value` is a directive's argument, with the `definitions` that it needs at http
- * level.
  */
 
 import { TOKEN_PARAMETER } from '../../../types/visitors.ts'
@@ -50,9 +45,9 @@ export function accessLogs(scope: SiteScope): Statements {
  * `scope.accessLog` builds that line, and is null if the gateway has too many such logs.
  */
 function ownLog(scope: SiteScope): Statements {
-  const { site, cacheZone, accessLog } = scope
+  const { site, namePrefix, accessLog } = scope
   if (!site.accessLog || accessLog === null) return []
-  const name = `${cacheZone}_${site.accessLog}${hiddenPartsOf(scope)}`
+  const name = `${namePrefix}_${site.accessLog}${hiddenPartsOf(scope)}`
   const lookup: Lookup = variableName =>
     hidingMap(scope, variableName, '') ?? variable(variableName)
   const combined = withoutHidden(scope, COMBINED, '-')
@@ -66,7 +61,7 @@ function ownLog(scope: SiteScope): Statements {
  * the site has a log of its own on a gateway without traffic logs.
  */
 function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
-  const { hasTraffic, cacheZone, operatorLogs } = scope
+  const { hasTraffic, namePrefix, operatorLogs } = scope
   const hidden = hiddenPartsOf(scope)
   if (hidden === '' && (hasTraffic || !hasOwnLog))
     return when(hasTraffic, includeSnippet('traffic'))
@@ -75,7 +70,7 @@ function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
     const words = format ?? [COMBINED]
     const missing = /^escape=(?:json|none)$/.test(words[0] ?? '') ? '' : '-'
     const copies = words.map(word => withoutHidden(scope, word, missing))
-    const copy = logFormat(`${cacheZone}_copy${index}${hidden}`, copies)
+    const copy = logFormat(`${namePrefix}_copy${index}${hidden}`, copies)
     const test = when(condition, verbatim(`if=${condition}`))
     return directive('access_log', verbatim(target), copy, ...test)
   })

@@ -1,5 +1,5 @@
 /**
- * What access-service.ts adds if the service is a module. A module may count requests, so it may
+ * What access-service.ts adds if the service is a machine. A machine may count requests, so it may
  * refuse one with 429, and is asked only once for each. nginx would ask again after every internal
  * redirect, such as that to an index file. The agent puts the status and the body of a refusal, and
  * the headers about rate limits, into headers of its response. Scripts pass them on to the visitor.
@@ -36,13 +36,13 @@ const RETRY_AFTER = settableVariable('rn_auth_retry')
 const BODY = settableVariable('rn_auth_body')
 const RATES = settableVariable('rn_auth_rates')
 
-/** This variable is always empty. The script that adds the headers runs only if the module has given some. */
+/** This variable is always empty. The script that adds the headers runs only if the machine has given some. */
 const SHOW_RATES = variable('rn_auth_show', [
   directive('js_set', '$rn_add_rates', 'raft_site.more.variables.showRates'),
   map(RATES, 'rn_auth_show', [entry('', ''), entry('default', '$rn_add_rates')]),
 ])
 
-/** Returns the header of the module's response, or `saved` if the module was not asked again. */
+/** Returns the header of the machine's response, or `saved` if the machine was not asked again. */
 export function headerOrSaved(name: string, saved: Value): Value {
   return digestNamedMap('saved', variable('upstream_status'), [
     VOLATILE,
@@ -72,7 +72,7 @@ export function askMachine(
   scope: SiteScope,
 ): Statements {
   return [
-    comment('The module has admitted this request before an internal redirect.'),
+    comment('The machine has admitted this request before an internal redirect.'),
     returnIf(204, VERDICT, '~', verbatim(`^${asked} 2`)),
     ...setHeaders('proxy', [
       ['Host', variable('host')],
@@ -85,7 +85,7 @@ export function askMachine(
   ]
 }
 
-/** For the location that gets each 401. A browser gets the site's error page, if there is one, in place of the module's JSON. */
+/** For the location that gets each 401. A browser gets the site's error page, if there is one, in place of the machine's JSON. */
 export function preferErrorPages({ locations }: SiteScope): Statements {
   const statuses = new Set(locations.flatMap(({ errorPages = {} }) => Object.keys(errorPages)))
   const wantsPage = digestNamedMap('page', template`${REAL_STATUS} $http_accept`, [
@@ -94,7 +94,7 @@ export function preferErrorPages({ locations }: SiteScope): Statements {
   return when(statuses.size > 0, ifBlock([wantsPage], [directive('set', BODY, '')]))
 }
 
-/** Returns a variable that is 1 once the access service has not admitted the request. Null if the site asks no module. */
+/** Returns a variable that is 1 once the access service has not admitted the request. Null if the site asks no machine. */
 export function machineRefusal(scope: SiteScope): Value | null {
   return asksMachine(scope)
     ? namedMap('rn_auth_failed', VERDICT, [VOLATILE, entry('~ [^2]', 1)])

@@ -79,9 +79,9 @@ const SIGN_IN_DIRECTIVES = [
   ...NO_CHECKS,
   directive('js_content', 'raft_site.more.variables.signIn'),
 ]
-/** The same location in a site that asks a module. */
+/** The same location in a site that asks a machine. */
 const REFUSAL_DIRECTIVES = [
-  comment("Responds with the module's status and body, or redirects to the URL in $rn_al."),
+  comment("Responds with the machine's status and body, or redirects to the URL in $rn_al."),
   ...NO_CHECKS,
   directive('js_content', 'raft_site.more.variables.refuse'),
 ]
@@ -136,7 +136,7 @@ export function signInErrorPage(location: SiteLocation, scope: SiteScope): State
   return [directive('error_page', 401, '=', verbatim(signInName(location, scope)))]
 }
 
-/** A module's refusal has the headers of its path. So paths with other headers than the site's get copies of `@sign-in`. */
+/** A machine's refusal has the headers of its path. So paths with other headers than the site's get copies of `@sign-in`. */
 function signInName({ headers, headersFrom }: SiteLocation, scope: SiteScope): string {
   const hasSameHeaders = (other: SiteLocation): boolean =>
     isDeepStrictEqual([other.headers, other.headersFrom], [headers, headersFrom])
@@ -189,7 +189,7 @@ function servicesOf({ locations }: SiteScope): Service[] {
 
 /** Returns the name of the service's internal location, such as `raft-access-1`. */
 function serviceLocationName(service: Service, services: readonly Service[]): string {
-  // A module's verdict is saved together with the headers, so it holds only for the same list of them.
+  // A machine's verdict is saved together with the headers, so it holds only for the same list of them.
   const keyOf = ({ url, headers }: Service): string =>
     machineRouteOf(url) ? `${url} ${headers}` : url
   return `raft-access-${services.findIndex(other => keyOf(other) === keyOf(service)) + 1}`

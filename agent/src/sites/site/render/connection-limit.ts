@@ -171,10 +171,10 @@ export function limitsForAgent({ site, budget, http3 }: SiteScope): Value {
  * Returns the lines of the option `connectionsPerClient`. Locations of a site that have the same
  * limit share one count for each client address.
  */
-function limitPerAddress(limit: number, { names: [id = ''], cacheZone }: SiteScope): Statements {
-  // `cacheZone` is only a prefix for names. A file from `site show --nginx` has another prefix than
-  // the generated sites, because nginx refuses a second definition of a zone.
-  const zone = requestZone(`${cacheZone}_connections`, template`${COUNTER_ID}$binary_remote_addr`)
+function limitPerAddress(limit: number, { names: [id = ''], namePrefix }: SiteScope): Statements {
+  // A file from `site show --nginx` has another prefix than the generated sites, because nginx
+  // refuses a second definition of a zone.
+  const zone = requestZone(`${namePrefix}_connections`, template`${COUNTER_ID}$binary_remote_addr`)
   return [
     directive('set', COUNTER_ID, verbatim(hash('sha256', `${id} ${limit}`).slice(0, 16))),
     directive('limit_conn', zone, limit),

@@ -61,7 +61,7 @@ export interface SiteContext {
    * cluster's header rules. In nginx, a block with an `add_header` line of its own inherits none of
    * these lines, so it must repeat them.
    */
-  readonly hiddenHeaders: ReadonlyMap<string, Statements>
+  readonly httpLevelHeaders: ReadonlyMap<string, Statements>
   /** True if the gateway is known to trust no proxy. */
   readonly isDirect?: boolean | undefined
   /** True if nginx may leave `//` in a path, because of `merge_slashes off`. */
@@ -90,9 +90,9 @@ export interface SiteContext {
   readonly isGenerated: boolean
   /**
    * The prefix for the names of the site's log formats, and of its `limit_conn` zone for client
-   * addresses. Despite its name, this field is unrelated to the cache: see `cacheZoneOf`.
+   * addresses.
    */
-  readonly cacheZone: string
+  readonly namePrefix: string
   /**
    * Returns the `access_log` line for the site's own log in the given format. Null if the gateway
    * has reached its limit of such logs.

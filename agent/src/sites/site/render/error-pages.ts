@@ -149,7 +149,7 @@ export function errorLocations(scope: SiteScope, settings: LocationSettingsSourc
       return [directive('error_page', Number(status), target), fail]
     }
 
-    // For a protected page, a module would be asked again, and its refusal would become a 401.
+    // For a protected page, a machine would be asked again, and its refusal would become a 401.
     const unlessRefused = (page: string | undefined, pageSet?: number): Statements => {
       const refused = machineRefusal(scope)
       const mayRefuse = status.startsWith('4') || REFUSAL_STATUSES.includes(status)

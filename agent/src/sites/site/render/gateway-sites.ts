@@ -99,16 +99,13 @@ interface CachedRendering {
   readonly served: ServedSite
 }
 
-/**
- * The prefix for the names of log formats and `limit_conn` zones. `SiteContext` calls it
- * `cacheZone`, although it is unrelated to the cache.
- */
+/** The prefix for the names of log formats and `limit_conn` zones. */
 const NAME_PREFIX = 'raft_sites'
 /**
  * Includes the `add_header` lines for the cluster's header rules.
  * sites/rules/compiled/native-headers.ts writes the included files.
  */
-const SITE_MANAGER_HEADERS = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
+const HEADER_RULES = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
 
 const TOO_MANY_LOGS = condition(
   'log-unavailable',
@@ -165,13 +162,13 @@ export class GatewaySites {
       visitorSocket: gateway.paths.visitorSocket,
       roots: host.roots,
       resolvers: host.resolvers,
-      // `hiddenHeaders` has the `add_header` lines of `http {}`, which a block with its own
+      // `httpLevelHeaders` has the `add_header` lines of `http {}`, which a block with its own
       // `add_header` must repeat. `plainHeaders` has those of the operator's lines that use no
       // variables, by header name. The `include` for the cluster's header rules is filed under the
       // empty name, so that a site's own header never replaces it.
-      hiddenHeaders: neighbours.plainHeaders.set('', SITE_MANAGER_HEADERS),
+      httpLevelHeaders: neighbours.plainHeaders.set('', HEADER_RULES),
       keepsSlashes: neighbours.keepsSlashes,
-      cacheZone: NAME_PREFIX,
+      namePrefix: NAME_PREFIX,
       addressOf: name => (Object.hasOwn(host.addresses, name) ? host.addresses[name] : undefined),
       // `outside` marks a directory that is not below the setting `sites.roots`.
       mayServe: directory => host.directories[directory] !== 'outside',

@@ -3,7 +3,7 @@
  * option `paths` is a `ResolvedLocation`: its options, merged with all that it inherits.
  *
  * Each block has the location's settings, then its "guards" (`if` blocks that refuse a request),
- * and then its target: a directory, a pool, a module, a redirect, a rewrite or a fixed response.
+ * and then its target: a directory, a pool, a machine, a redirect, a rewrite or a fixed response.
  * Some targets also need named locations, such as `@retry-1` or `@stream-2`. The class `Locations`
  * collects the named locations, and writes them after the other blocks.
  *

@@ -1,5 +1,5 @@
 /**
- * Renders the option `machine`: nginx passes requests to a deployed state machine ("module"),
+ * Renders the option `machine`: nginx passes requests to a deployed state machine ("machine"),
  * through a socket that the agent of its own host keeps for visitors.
  */
 
@@ -46,8 +46,8 @@ const WATCHER = settableVariable('rn_watcher')
 
 /** For the server block, because rate limits apply before nginx chooses a location. */
 export function markWatchers({ locations }: SiteScope): Statements {
-  const hasModule = locations.some(({ machine }) => machine !== undefined)
-  return when(hasModule, directive('set', WATCHER, IS_EVENT_SOURCE))
+  const hasMachine = locations.some(({ machine }) => machine !== undefined)
+  return when(hasMachine, directive('set', WATCHER, IS_EVENT_SOURCE))
 }
 
 /**
@@ -120,7 +120,7 @@ export function markMachineSites(sites: readonly Pick<SiteScope, 'site' | 'names
   return when(entries.length > 0, map('$uri', 'rn_has_module', [note, ...entries]))
 }
 
-function agentUpstream({ cacheZone: prefix, visitorSocket }: SiteScope): Value {
+function agentUpstream({ namePrefix: prefix, visitorSocket }: SiteScope): Value {
   // No URL can have `^` in its host, so no site can name this block as its access service.
   const name = `${prefix}^modules`
   const lines = [

@@ -91,7 +91,7 @@ function bucketBytes(names: number): number {
 }
 
 export function requestHeaders(location: ResolvedLocation, scope: SiteScope): Statements {
-  // machines.ts writes those for a module.
+  // machines.ts writes those for a machine.
   if (location.machine !== undefined) return []
   const headers = headersOf(location, scope)
   return usesCgi(location)

@@ -47,8 +47,7 @@ export function hiddenResponseHeaders(location: InheritedSettings, scope: SiteSc
 /**
  * Returns the `add_header` lines. In nginx, a block with its own `add_header` inherits none from
  * outer blocks. So the lines at http level (the operator's, and those of the cluster's header
- * rules) are repeated here, except for headers that the site replaces. `scope.hiddenHeaders` has
- * those lines by header name. Despite its name, it is unrelated to `*_hide_header`.
+ * rules) are repeated here, except for headers that the site replaces.
  */
 export function responseHeaders(location: InheritedSettings, scope: SiteScope): Statements {
   const names = new Set(replacedNames(location, scope).map(name => name.toLowerCase()))
@@ -73,7 +72,7 @@ export function responseHeaders(location: InheritedSettings, scope: SiteScope): 
     ),
   ]
 
-  const repeated = [...scope.hiddenHeaders].flatMap(([name, lines]) =>
+  const repeated = [...scope.httpLevelHeaders].flatMap(([name, lines]) =>
     names.has(name) ? [] : lines,
   )
   return own.length === 0 ? [] : [...own, ...repeated]

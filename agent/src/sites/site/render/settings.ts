@@ -34,7 +34,7 @@ import { bodySizeDirectives } from './temporary-files.ts'
  */
 interface SettingsGroup {
   readonly render: (location: ResolvedLocation, scope: SiteScope) => Statements
-  /** Whether only locations with a pool or a module get this group. */
+  /** Whether only locations with a pool or a machine get this group. */
   readonly needsPool?: true
   /**
    * By default, the server block gets the group as it is rendered for the site itself. With this

@@ -115,7 +115,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     inherited: new Map(),
     resets: [],
     operatorExpires: null,
-    hiddenHeaders: new Map(),
+    httpLevelHeaders: new Map(),
     keepsSlashes: false,
     sharesTlsWithProxy: false,
     operatorTypes: new Map(),
@@ -128,7 +128,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     isGenerated: false,
     // Despite its name, this field is the prefix for the names of log formats and `limit_conn`
     // zones.
-    cacheZone: name,
+    namePrefix: name,
     accessLog: format =>
       directive('access_log', verbatim(`${LOG_FOLDER}/${name}.access.log`), format),
     cacheZoneOf: module => (module === 'proxy' ? name : `${name}-${module}`),

@@ -109,7 +109,7 @@ export function bodySizeDirectives(location: ResolvedLocation, scope: SiteScope)
 /**
  * Returns one `limit_conn` line for each size class. All locations of a site count together. A
  * limit is left out if it exceeds the gateway's number of connections, because it could never be
- * reached. At a module, one address gets half of each limit, so that its slow uploads keep out
+ * reached. At a machine, one address gets half of each limit, so that its slow uploads keep out
  * nobody.
  */
 export function uploadLimits(location: ResolvedLocation, scope: SiteScope): Statements {
