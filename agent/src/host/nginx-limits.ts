@@ -13,9 +13,8 @@ import {
   named,
   parseDirectives,
 } from '../nginx/config/syntax.ts'
-import { openFilesMaxOf } from '../nginx/file-limits.ts'
-import { configuredLimits } from '../nginx/render/worker-limits.ts'
-import { writesOfWorker } from '../nginx/render/write-limits.ts'
+import { openFilesMaxOf } from '../nginx/nginx-processes.ts'
+import { configuredLimits, writesOfWorker } from '../nginx/render/write-limits.ts'
 import { isWithin } from '../platform/settings/installation-paths.ts'
 import { bytesAsText, editStep } from './file-steps.ts'
 import type { Host } from './host.ts'

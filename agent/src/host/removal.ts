@@ -5,8 +5,7 @@ import { basename, dirname, join, resolve } from 'node:path'
 import { messageOf } from '../lib/pure/error-message.ts'
 import { flatten, named, parseDirectives } from '../nginx/config/syntax.ts'
 import { findScripts, withImports } from '../nginx/script-imports.ts'
-import { SITES_LINE_FILE } from '../nginx/sites-line.ts'
-import { STREAM_LINE_FILE } from '../nginx/stream-line.ts'
+import { SITES_LINE_FILE, STREAM_LINE_FILE } from '../nginx/sites-line.ts'
 import { readConfig } from '../platform/settings/config.ts'
 import {
   COMPANION_UNIT,

@@ -4,7 +4,7 @@
  */
 import { realpathSync } from 'node:fs'
 import { named, parseDirectives } from '../nginx/config/syntax.ts'
-import { STREAM_BLOCK_LINE, streamPlaceOf } from '../nginx/stream-line.ts'
+import { STREAM_BLOCK_LINE, streamPlaceOf } from '../nginx/sites-line.ts'
 import { isWithin } from '../platform/settings/installation-paths.ts'
 import { bytesAsText, editStep } from './file-steps.ts'
 import type { Host } from './host.ts'

@@ -13,7 +13,7 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import { STREAM_MODULE } from './stream-line.ts'
+import { STREAM_MODULE } from './sites-line.ts'
 
 const JS_MODULE = 'ngx_http_js_module.so'
 

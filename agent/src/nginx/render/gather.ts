@@ -21,7 +21,7 @@ import { type CommandLine, type MemberFile, readMemberFile } from './command-lin
 import { type GatewayMember, parseAddress, type RenderInput, type RenderOptions } from './input.ts'
 import { readRuleSteps } from './rule-steps.ts'
 import { trafficOptions } from './traffic.ts'
-import { configuredLimits, ownLimits } from './worker-limits.ts'
+import { configuredLimits, ownLimits } from './write-limits.ts'
 
 /** In a container, the agent's settings often come from the environment. */
 const { RAFT_NGINX_TRACING__ENDPOINT: TRACING_ENDPOINT } = process.env

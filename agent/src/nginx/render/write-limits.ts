@@ -3,7 +3,19 @@
  * of nginx's connections meanwhile. So nginx only keeps them from taking the connections and the disk that sites need.
  */
 
-import type { WorkerLimits } from '../config/raised-limits.ts'
+import { dirname, resolve } from 'node:path'
+import { readOrEmpty } from '../../lib/os/quiet-reads.ts'
+import { RAISED_LIMITS, UNSET_LIMITS, type WorkerLimits } from '../config/raised-limits.ts'
+import {
+  argumentOf,
+  childrenOf,
+  type Directive,
+  named,
+  parseDirectives,
+  unescaped,
+} from '../config/syntax.ts'
+import { pathsMatching } from '../config-files.ts'
+import { openFilesMaxOf } from '../nginx-processes.ts'
 import type { RenderOptions } from './input.ts'
 
 export const WRITES_AT_GATEWAY = {
@@ -51,4 +63,29 @@ function rateZoneOf(writeRate: number | null): string {
 function rateLimitOf(writeRate: number | null): string {
   if (writeRate === null) return '# no limit per client: rendered without --write-rate'
   return `limit_req zone=raft_writes burst=${2 * writeRate} nodelay; limit_req_dry_run off; limit_req_status 429; limit_req_log_level info;`
+}
+
+// Finds the limits of the workers that will run a rendering.
+
+/** For an nginx of its own, whose nginx.conf is rendered too. */
+export function ownLimits(): WorkerLimits {
+  const openFiles = Math.min(RAISED_LIMITS.openFiles, openFilesMaxOf(process.pid))
+  return { connections: RAISED_LIMITS.connections, openFiles }
+}
+
+/** For the operator's nginx. It does not ask `nginx -T`, which may reject the files that the rendering is about to replace. */
+export function configuredLimits(mainFile: string): WorkerLimits {
+  const directivesIn = (file: string) => parseDirectives(readOrEmpty(file))
+  const includedBy = ({ args: [pattern = ''] }: Directive): Directive[] =>
+    pathsMatching(resolve(dirname(mainFile), unescaped(pattern))).flatMap(directivesIn)
+  const expanded = (block: readonly Directive[]) => [
+    ...block,
+    ...named(block, 'include').flatMap(includedBy),
+  ]
+  const main = expanded(directivesIn(mainFile))
+  const events = expanded(named(main, 'events').flatMap(childrenOf))
+  return {
+    connections: Number(argumentOf(events, 'worker_connections')) || UNSET_LIMITS.connections,
+    openFiles: Number(argumentOf(main, 'worker_rlimit_nofile')) || UNSET_LIMITS.openFiles,
+  }
 }

@@ -19,13 +19,14 @@ import type { CommonFields } from '../model/rules/api-types.ts'
 import { parseRate } from '../model/rules/limit-fields.ts'
 import type { LatestRequest } from '../traffic/feature.ts'
 import { explain } from './explain.ts'
-import { type Effect, explainRequestOf } from './replay-effect.ts'
 import {
   buildRulesVersion,
   derivedChanges,
+  type Effect,
+  explainRequestOf,
   type RulesVersion,
   type StoredRules,
-} from './replay-world.ts'
+} from './replay-effect.ts'
 import { FULL_BUCKET_DEBT_MS } from './rule-steps.ts'
 import { parseVisit } from './visit.ts'
 

@@ -44,13 +44,12 @@ import {
   needsLookup,
   slashRedirectRequestRegex,
 } from '../site/feature.ts'
-import { checkAccess } from './access-steps.ts'
-import { lacksClientCertificate, NO_CLIENT_CERTIFICATE } from './certificate-steps.ts'
+import { checkAccess, lacksClientCertificate, NO_CLIENT_CERTIFICATE } from './access-steps.ts'
 import { notePhp, outcomeWithoutScript, type PhpRoute, phpRouteOf } from './php-steps.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
 import type { Visitor } from './proxy.ts'
-import { checkProxying } from './proxying-steps.ts'
 import {
+  checkProxying,
   fixedOutcome,
   INTERNAL_PATH_REFUSAL,
   lengthRefusal,

@@ -13,7 +13,7 @@ import type { Site } from '../model/sites/site.ts'
 
 /**
  * The rules and state of one gateway. feature.ts builds a `World` for the real gateway, and
- * replay-world.ts builds one for a change that is not stored yet.
+ * replay-effect.ts builds one for a change that is not stored yet.
  */
 export interface World {
   /** The name of the node. */

@@ -10,7 +10,7 @@ import type { Metrics } from '../../platform/metrics.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Feature } from '../feature.ts'
 import { CountExchange, NginxCounters } from './counts.ts'
-import { registerEdgeHitsQuery } from './edge-hits.ts'
+import { registerEdgeHitsQuery } from './hit-counts.ts'
 import { bucketParametersOf, type KnownLimit, LIMIT, type Limit } from './limit.ts'
 
 type LimitCounts = Pick<CountExchange, 'hits' | 'buckets' | 'crowding' | 'silentMembers'>

@@ -12,14 +12,15 @@
 
 import type { HostNginx } from '../../nginx/config/host-nginx.ts'
 import { inherited, named, shown } from '../../nginx/config/syntax.ts'
-import { hiddenHeaders, hiddenLines } from '../compiler/operator/pool-headers.ts'
 import {
+  hiddenHeaders,
+  hiddenLines,
   isOurs,
   isTls,
   PASS_VARIABLE,
   type PoolLocation,
   poolLocations,
-} from '../compiler/operator/pool-locations.ts'
+} from '../compiler/operator/pool-headers.ts'
 import type { PoolHeaders } from '../model/rules/compiled.ts'
 import { type Finding, findingAt } from '../model/rules/findings.ts'
 import { HEADERS_FILE } from './native-headers.ts'

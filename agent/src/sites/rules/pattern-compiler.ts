@@ -19,19 +19,23 @@
 
 import { z } from 'zod'
 import { messageThrownBy } from '../../lib/pure/error-message.ts'
+import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import type { PatternEntry, PatternFlags } from '../../types/njs-types.ts'
-import { isSlow, literalStart, programOf } from '../model/expressions/expression.ts'
+import { isSlow, literalPart, literalStart, programOf } from '../model/expressions/expression.ts'
 import type { CommonFields } from '../model/rules/api-types.ts'
+import type { PathTrigger, Trigger } from '../model/rules/compiled.ts'
 import {
   COMMON_FIELDS,
   type Compiler,
   type Completion,
+  type RowChanges,
   SOURCE,
   Tally,
 } from '../model/rules/kind.ts'
 import {
   DOTLESS_HOST,
   idWithoutSchemeAndPort,
+  isExpressionId,
   type Pattern,
   parsePattern,
   queryKey,
@@ -288,5 +292,55 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
     else this.#entries.set(name, after.sort().join(',\n'))
     this.#changed.add(name)
     return after.length - before.length
+  }
+}
+
+// Derives the trigger of a redirect, header or purge rule: a cheap condition on host, scheme and
+// path that holds for every request that the rule can match. The compiler writes the triggers into
+// nginx's configuration, so that njs runs only for requests that match at least one trigger. For
+// example, the pattern `~^/p/(\d+)$` gives the path prefix `/p/`.
+
+export function patternTrigger(id: string, rule: OrderedRule): Trigger {
+  const pattern = storedRulePattern(id, rule)
+  const fields = pattern.scheme === '' ? undefined : ([['raft_scheme', pattern.scheme]] as const)
+  return { host: pattern.host || undefined, fields, path: pathOf(pattern, rule) }
+}
+
+/** Returns the condition on the decoded path, or undefined if every path may match. */
+function pathOf(pattern: Pattern, rule: OrderedRule): PathTrigger | undefined {
+  const { type, text } = pattern
+  const { ignoreCase, isEncoded } = matchOptionsOf(pattern, rule)
+  if (type !== 'expression') {
+    return { type, text: decodeURIComponent(text.split('?', 1)[0] ?? ''), ignoreCase }
+  }
+
+  // nginx never gets the regular expression itself, because nginx might refuse its syntax. The
+  // trigger is the literal text with which every match starts. If there is no such text, the
+  // trigger is a literal text that every match contains.
+  const start = literalStart(text)
+  if (start.length > 1) return { type: 'prefix', text: start, ignoreCase }
+  return isEncoded ? undefined : { type: 'part', text: literalPart(text), ignoreCase }
+}
+
+// Lets a search in the list of rules find the redirects and headers that apply to a URL. For
+// example, `GET /v1/rules?search=/docs/a` finds the rule `/docs/*`.
+
+/**
+ * Returns a test of whether a rule's pattern matches the URL or path `text`, or null if `text` is
+ * neither. Like every search, the test ignores case. Patterns that are regular expressions never
+ * match, because the agent does not run them for a search.
+ */
+export function patternTestForUrl(text: string): ((id: string) => boolean) | null {
+  const sought = parsedOrNull(() => parsePattern(text))
+  if (sought?.type !== 'exact') return null
+  const url = sought.text.toLowerCase()
+  const [path = ''] = url.split('?')
+
+  return id => {
+    if (isExpressionId(id)) return false
+    const { host, type, text: written } = parsePattern(id)
+    if (host !== '' && sought.host !== '' && host !== sought.host) return false
+    const rulePath = written.toLowerCase()
+    return type === 'prefix' ? path.startsWith(rulePath) : rulePath === path || rulePath === url
   }
 }

@@ -14,6 +14,8 @@
  */
 
 import { z } from 'zod'
+import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
+import { forwardToLeader } from '../../platform/http/leader-forwarding.ts'
 import { index, query, THROUGH_GATEWAY } from '../../platform/http/operation.ts'
 import { checkPermission } from '../../platform/http/permissions.ts'
 import { type Refusal, type Reply, refuse } from '../../platform/http/reply.ts'
@@ -34,7 +36,7 @@ import {
   writeFailureResponse,
   writeRules,
 } from '../changes/requests.ts'
-import type { RuleBook } from '../changes/rule-book.ts'
+import type { HitCountLookup, RuleBook } from '../changes/rule-book.ts'
 import { explainedReply, newPartsIn } from '../changes/upgrade-advice.ts'
 import {
   CHANGES_MAX,
@@ -51,7 +53,6 @@ import {
   rulesChanged,
 } from '../model/rules/api-types.ts'
 import type { RuleKind } from '../model/rules/kind.ts'
-import { hitsWithEdges } from './hits.ts'
 import { listRules, ruleQuery } from './listing.ts'
 
 /** If no leader responds within this time, a node lists the rules that it has itself. */
@@ -270,4 +271,30 @@ async function importRules(
     default:
       return writeFailureResponse(progress, api)
   }
+}
+
+// Collects the hit counts that `GET /v1/rules` shows for each rule. A hit is a request on which the
+// rule has acted. `RuleBook` already knows the hits on the cluster's members. This part adds the
+// hits on the edges, the nodes that follow the log without being members.
+
+/**
+ * Returns a function that gives a rule's hits on all gateways. On a member, this asks the edges for
+ * their hits. An edge cannot ask the other edges. So it forwards the whole request to the leader,
+ * and takes the hits from the leader's response. If forwarding fails, an edge reports only its own
+ * hits.
+ */
+export async function hitsWithEdges(book: RuleBook, request: Request): Promise<HitCountLookup> {
+  // `edge` is undefined on a member. On an edge, `edge.parent` is null while the edge is not
+  // connected to a node from which it gets the log.
+  const { edge } = request.api.node.status()
+  if (edge === undefined) {
+    const edgeHits = await book.hitsOfEdges()
+    return (kind, id) => book.hitsOf(kind, id) + (edgeHits.get(`${kind} ${id}`) ?? 0)
+  }
+
+  const reply = edge.parent === null ? null : await forwardToLeader(request.api, request, '')
+  const list = reply?.status === 200 && parsedOrNull<RuleList>(() => JSON.parse(String(reply.body)))
+  if (!list) return book.hitsOf
+  const hits = new Map(list.rules.map(({ kind, id, hits }) => [`${kind} ${id}`, hits]))
+  return (kind, id) => hits.get(`${kind} ${id}`) ?? 0
 }

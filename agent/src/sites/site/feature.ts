@@ -97,6 +97,6 @@ export const SITES: Feature<Sites, Needs> = {
 
 // The command `explain` uses these functions to predict what a site's configuration does.
 export { requiresContentLength } from './render/buffering.ts'
-export { needsLookup } from './render/file-lookup.ts'
+export { needsLookup } from './render/files.ts'
 export { isOddSpelling } from './render/spellings.ts'
 export { needsFinalSlash, slashRedirectRequestRegex } from './render/strip.ts'

@@ -2,7 +2,7 @@
 import { mock } from 'node:test'
 import t from 'tap'
 import type { SiteManagerState } from '../../../src/server/site-manager/interface.ts'
-import { RULES_REQUEST } from '../../../src/sites/compiler/agent/rules-topic.ts'
+import { RULES_REQUEST } from '../../../src/sites/compiler/agent/gateways.ts'
 import { REPORT_REQUEST, reportOf } from '../../../src/sites/config-sync/revisions/gateways.ts'
 import { parseSentReport, sentReport } from '../../../src/sites/status/fleet-types.ts'
 import { gatherOf } from '../../platform/gather-fixture.ts'

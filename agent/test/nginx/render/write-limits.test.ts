@@ -1,7 +1,10 @@
 import { join } from 'node:path'
 import t from 'tap'
-import { configuredLimits } from '../../../src/nginx/render/worker-limits.ts'
-import { writeLimitValues, writesOfWorker } from '../../../src/nginx/render/write-limits.ts'
+import {
+  configuredLimits,
+  writeLimitValues,
+  writesOfWorker,
+} from '../../../src/nginx/render/write-limits.ts'
 import { DEFAULTS } from './defaults.ts'
 
 const INCLUDED = {

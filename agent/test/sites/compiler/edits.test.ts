@@ -15,7 +15,7 @@ import {
   differingFile,
   meaningOf,
   presumedLoaded,
-} from '../../../src/sites/compiler/process/edits.ts'
+} from '../../../src/sites/compiler/process/configuration.ts'
 import { NO_PART } from '../../../src/sites/compiler/process/generations.ts'
 import { notesOf, statusFields } from '../../../src/sites/model/gateways/state.ts'
 import { testGatewayAlerts } from '../../../src/sites/status/own-part.ts'

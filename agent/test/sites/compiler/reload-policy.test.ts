@@ -5,13 +5,11 @@ import { Allowance } from '../../../src/lib/pure/allowance.ts'
 import { PLAIN_SURROUNDINGS } from '../../../src/sites/compiler/operator/surroundings.ts'
 import { type Description, NO_PART } from '../../../src/sites/compiler/process/generations.ts'
 import {
-  ReloadCauseTimes,
-  reloadCauseOf,
-} from '../../../src/sites/compiler/process/reload-causes.ts'
-import {
   COMPILING_RATE,
   decide,
   type ReloadCause,
+  ReloadCauseTimes,
+  reloadCauseOf,
   type Situation,
 } from '../../../src/sites/compiler/process/reload-policy.ts'
 

@@ -27,7 +27,7 @@ import {
   STREAM_LINE_TEXT,
   STREAM_SITES_FILE,
   STREAM_SITES_LINE,
-} from '../../../src/nginx/stream-line.ts'
+} from '../../../src/nginx/sites-line.ts'
 import { requireValidLayout } from '../../../src/sites/config-sync/cli/directory.ts'
 import {
   readNginxFolder,

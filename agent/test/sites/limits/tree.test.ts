@@ -4,7 +4,7 @@
 
 import t from 'tap'
 import { ChildCaps } from '../../../src/sites/limits/child-caps.ts'
-import { registerEdgeHitsQuery } from '../../../src/sites/limits/edge-hits.ts'
+import { registerEdgeHitsQuery } from '../../../src/sites/limits/hit-counts.ts'
 import type { Count } from '../../../src/types/njs-types.ts'
 import { gatherOf } from '../../platform/gather-fixture.ts'
 import { MemoryTree } from '../../server/edges/memory-tree.ts'

@@ -3,7 +3,7 @@
 /** The expression before all lookups of a path. */
 import fc from 'fast-check'
 import t from 'tap'
-import { gateOf } from '../../../src/sites/compiler/rules/path-gate.ts'
+import { gateOf } from '../../../src/sites/compiler/rules/triggers.ts'
 import { seedOf } from '../../seed.ts'
 
 /** As PCRE reads it: byte by byte, and with the case of ASCII letters only. */

@@ -12,8 +12,11 @@ import {
 } from '../../../src/sites/compiler/output/directives.ts'
 import { print } from '../../../src/sites/compiler/output/print.ts'
 import { verbatim } from '../../../src/sites/compiler/output/values.ts'
-import { guardedExpires } from '../../../src/sites/site/render/inherited/expires.ts'
-import { Inheritance, treatmentsOf } from '../../../src/sites/site/render/inherited/treatments.ts'
+import {
+  guardedExpires,
+  Inheritance,
+  treatmentsOf,
+} from '../../../src/sites/site/render/inherited/treatments.ts'
 import { fixtureFiles } from '../compiler/render-fixture.ts'
 import { INHERITABLE } from './inheritable.ts'
 

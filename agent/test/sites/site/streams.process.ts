@@ -19,7 +19,7 @@ import {
   STREAM_BLOCK_LINE,
   STREAM_LINE_FILE,
   STREAM_SITES_LINE,
-} from '../../../src/nginx/stream-line.ts'
+} from '../../../src/nginx/sites-line.ts'
 import type { TrafficDetail } from '../../../src/sites/model/traffic/api-types.ts'
 import { NGINX } from '../../nginx-program.ts'
 import { longTest } from '../../tier.ts'

@@ -5,7 +5,7 @@ import t from 'tap'
 import { withoutStreamLine, withStreamLine } from '../../../src/host/stream-line.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { findStreamModule, type StreamModule } from '../../../src/nginx/nginx-binary.ts'
-import { streamPlaceOf } from '../../../src/nginx/stream-line.ts'
+import { streamPlaceOf } from '../../../src/nginx/sites-line.ts'
 import type { GuardContext } from '../../../src/sites/changes/guards/guard.ts'
 import { Neighbours } from '../../../src/sites/compiler/operator/neighbours.ts'
 import {

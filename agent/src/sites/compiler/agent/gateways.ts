@@ -12,22 +12,26 @@
  * gateway is this node, `gather` calls the request's function `own` instead of sending anything.
  */
 
+import { z } from 'zod'
 import type { Clock } from '../../../lib/os/clock.ts'
 import { groupBy } from '../../../lib/pure/group-by.ts'
 import { type Gather, isGateway } from '../../../platform/gather/gather.ts'
+import { requireFleet } from '../../../platform/gather/members.ts'
 import {
   byRole,
+  type GatewayRequest,
   type Outcome,
   type Query,
   type Scope,
   type Silence,
   silent,
+  type Topic,
 } from '../../../platform/gather/topic.ts'
 import type { MemberStatus, NodeApi } from '../../../store/api/node-api.ts'
 import type { WorkerUsage } from '../../../types/gateways/capacity-schema.ts'
 import { condition } from '../../../types/gateways/reasons.ts'
-import type { GatewayReport } from '../../../types/gateways/rules-status.ts'
-import type { ReportedFaults } from '../../../types/gateways/serving-status.ts'
+import { type GatewayReport, gatewayReport } from '../../../types/gateways/rules-status.ts'
+import { type ReportedFaults, serving, siteFaults } from '../../../types/gateways/serving-status.ts'
 import {
   COMPILE_PATH,
   type EdgeRules,
@@ -40,9 +44,8 @@ import { FINDINGS_PATH, type MemberFindings, memberFindings } from '../../model/
 import type { OwnServer } from '../operator/own-servers.ts'
 import type { StreamChances } from '../operator/stream-ports.ts'
 import type { ProbeSocket } from '../site-probe.ts'
-import { REPORT_MS, RULES_REQUEST, type RulesReport, rulesTopic } from './rules-topic.ts'
 
-/** The gateway of this node. local-gateway.ts implements it. */
+/** The gateway of this node. feature.ts implements it. */
 export interface LocalGateway {
   report(): GatewayReport
   /**
@@ -140,7 +143,7 @@ export class Gateways {
   ownHealth: () => ReportedFaults = () => ({})
   readonly #options: GatewaysOptions
   /**
-   * Asks the gateways for their reports, as rules-topic.ts defines. The first argument is always
+   * Asks the gateways for their reports, as this file defines. The first argument is always
    * null, because this query has no parameters.
    */
   readonly #query: Query<null, RulesReport>
@@ -377,5 +380,71 @@ function failureText({ reason, status, detail, isLate }: Silence): string {
     case 'edge-offline':
     case 'cut-off':
       return detail
+  }
+}
+
+// Defines how an agent asks all gateways for their report on rules and sites. Such a definition is
+// a "topic" of platform/gather. Members are asked by `GET /status`. Edges (gateways that are not
+// Raft members) form a tree, and are asked through their parents in that tree; each parent merges
+// the equal responses of its children.
+
+export interface RulesReport extends ReportedFaults {
+  /** Null if the agent runs without the key-value state machine. */
+  readonly rules: GatewayReport | null
+}
+
+/** The timeout for one member's report. */
+export const REPORT_MS = 1_500
+
+/** The fields of a member's `/status` that the report needs. */
+const memberStatus = z.object({
+  rules: gatewayReport.nullish(),
+  // The field `serving` has the health of the gateway's sites.
+  serving: serving.pick({ sitesWithErrors: true, siteFaults: true }).nullish(),
+})
+
+/**
+ * The schema of an edge's report. It omits the fields that differ on every edge, because only equal
+ * reports can be merged.
+ */
+const edgeReport = z.object({
+  rules: gatewayReport.omit({
+    loadedAt: true,
+    labels: true,
+    groups: true,
+    crowdedLimits: true,
+    capacity: true,
+  }),
+  sitesWithErrors: z.array(z.string()),
+  siteFaults: siteFaults.optional(),
+})
+
+/** The request that asks one member for its report. */
+export const RULES_REQUEST: GatewayRequest<RulesReport> = {
+  path: '/status',
+  timeoutMs: REPORT_MS,
+  parse(json) {
+    const status = memberStatus.parse(requireFleet(json))
+    return { rules: status.rules ?? null, ...status.serving }
+  },
+}
+
+/**
+ * Returns the topic. A topic may have an argument, which platform/gather calls its `question`. This
+ * topic has none, so the `question` is null.
+ * @param own returns the report of this node
+ */
+export function rulesTopic(own: () => RulesReport): Topic<null, RulesReport> {
+  return {
+    own,
+    members: { request: () => RULES_REQUEST },
+    edges: {
+      name: 'rules',
+      timeoutMs: 2_000,
+      // Callers that ask within this time share one result.
+      reuseMs: 100,
+      question: () => null,
+      value: json => edgeReport.parse(json),
+    },
   }
 }

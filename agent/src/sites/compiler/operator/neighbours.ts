@@ -12,15 +12,14 @@ import {
   named,
   unescaped,
 } from '../../../nginx/config/syntax.ts'
-import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
-import { type StreamPlace, streamPlaceOf } from '../../../nginx/stream-line.ts'
+import { SITES_INCLUDE, type StreamPlace, streamPlaceOf } from '../../../nginx/sites-line.ts'
 import type { PoolUse } from '../../model/rules/compiled.ts'
 import { type Finding, findingAt } from '../../model/rules/findings.ts'
 import { directive, type Statements } from '../output/directives.ts'
 import { verbatim } from '../output/values.ts'
 import { type OperatorLogs, operatorLogs } from './access-logs.ts'
 import { isPlainOverlap, overlapWith } from './name-overlap.ts'
-import { poolLocations, usesOfAll } from './pool-locations.ts'
+import { poolLocations, usesOfAll } from './pool-headers.ts'
 
 /** One of the operator's sockets. */
 export interface OperatorListen extends Listen {

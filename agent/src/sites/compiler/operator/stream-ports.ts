@@ -4,7 +4,7 @@ import { isIPv6 } from 'node:net'
 import { z } from 'zod'
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../nginx/config/listen.ts'
 import { type HostListener, isWildcard } from '../../../nginx/host-listeners.ts'
-import { STREAM_BLOCK_LINE, STREAM_SITES_LINE } from '../../../nginx/stream-line.ts'
+import { STREAM_BLOCK_LINE, STREAM_SITES_LINE } from '../../../nginx/sites-line.ts'
 import { portText, type StreamPort } from '../../model/sites/streams.ts'
 import type { Gateway, HostFacts } from '../site-renderer.ts'
 

@@ -8,8 +8,13 @@ import { childrenOf, type Directive, flatten, named } from '../../../nginx/confi
 import { shortDigest } from '../../changes/active/versions.ts'
 import type { OwnRealIp, Surroundings } from '../../model/rules/compiled.ts'
 import { challengeServers } from '../audit/challenges.ts'
-import { hiddenHeaders, ownForwardingHeaders } from './pool-headers.ts'
-import { poolLocations, poolUsesOf, readsCapturesLate } from './pool-locations.ts'
+import {
+  hiddenHeaders,
+  ownForwardingHeaders,
+  poolLocations,
+  poolUsesOf,
+  readsCapturesLate,
+} from './pool-headers.ts'
 
 export const PLAIN_SURROUNDINGS: Surroundings = {
   serversWithHeaders: [],

@@ -4,7 +4,7 @@ import { isStreamKey } from '../../model/pools/route.ts'
 import { when } from '../output/directives.ts'
 import type { Description } from './generations.ts'
 import { reloadBlocked, WORKERS_UNSTEADY } from './messages.ts'
-import { replacedPools } from './reload-causes.ts'
+import { replacedPools } from './reload-policy.ts'
 
 /** Time for an operator to finish an edit, and to reload. */
 export const BLOCKED_MS = 60_000

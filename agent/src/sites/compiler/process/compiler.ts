@@ -5,12 +5,12 @@
  *     agent-link.ts        gets the changes from the agent (../agent/service.ts), and sends the report
  *     builder.ts           renders a generation, lets nginx test it, and links it (generations.ts)
  *     site-builder.ts      its sites
- *     reload-policy.ts     decides when nginx is reloaded (reloader.ts), by what its workers lack (reload-causes.ts)
+ *     reload-policy.ts     decides when nginx is reloaded (reloader.ts), by what its workers lack (reload-policy.ts)
  *     backend-reloads.ts   bounds the reloads for the backends of plain sites
  *     running-nginx.ts     finds out what the workers run, whoever has started them
  *     old-workers.ts       retires the oldest workers when a reload is needed, and they exceed their memory
  *     blocked.ts           reports a reload that stays held
- *     configuration.ts     knows the operator's own files, and edits.ts compares them
+ *     configuration.ts     knows the operator's own files, and configuration.ts compares them
  *     log-keeper.ts        brings deleted logs back, and rotates those of sites
  *
  * One loop does one thing at a time. Neither nginx nor the agent needs it to serve.
@@ -36,24 +36,26 @@ import { AgentLink, type Known } from './agent-link.ts'
 import { BackendReloads } from './backend-reloads.ts'
 import { BlockedReload, type Loaded, missingWithoutReload } from './blocked.ts'
 import { Builder, type BuilderOptions, type Built } from './builder.ts'
+import { UsageWatch } from './capacity-keeper.ts'
 import { Configuration } from './configuration.ts'
 import { type CrashPoint, Generations } from './generations.ts'
 import { LogKeeper, type LogKeeperOptions } from './log-keeper.ts'
 import * as say from './messages.ts'
 import { OldWorkers, type Surplus } from './old-workers.ts'
-import { ReloadCauseTimes, reloadCauseOf, replacedPools } from './reload-causes.ts'
 import {
   COMPILING_RATE,
   decide,
   isNeeded,
   type ReloadCause,
+  ReloadCauseTimes,
+  reloadCauseOf,
+  replacedPools,
   type Situation,
 } from './reload-policy.ts'
 import { Reloader } from './reloader.ts'
 import { reportOf } from './report-of.ts'
 import { RunningNginx } from './running-nginx.ts'
 import { SiteBuilder, type SiteBuilderOptions } from './site-builder.ts'
-import { UsageWatch } from './usage-watch.ts'
 
 export interface CompilerOptions
   extends Pick<BuilderOptions, 'paths' | 'agentSocket' | 'raftDir' | 'renderPart'>,

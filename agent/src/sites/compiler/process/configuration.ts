@@ -2,12 +2,18 @@
 
 import { createHash } from 'node:crypto'
 import { lstatSync, mkdirSync, statSync, writeFileSync } from 'node:fs'
-import { basename, dirname, join, resolve } from 'node:path'
+import { basename, dirname, join, relative, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { namesInFolder } from '../../../lib/os/quiet-reads.ts'
 import { filesOfDump } from '../../../nginx/config/dump.ts'
 import { HostNginx } from '../../../nginx/config/host-nginx.ts'
-import { flatten, named, parseDirectives } from '../../../nginx/config/syntax.ts'
+import {
+  type Directive,
+  flatten,
+  named,
+  parseDirectives,
+  unescaped,
+} from '../../../nginx/config/syntax.ts'
 import { http2FileIn } from '../../../nginx/http2-file.ts'
 import {
   type LinkPaths,
@@ -22,9 +28,7 @@ import type { Surroundings } from '../../model/rules/compiled.ts'
 import { type RepeatedLogs, repeatedLogs } from '../operator/access-logs.ts'
 import { surroundingsOf } from '../operator/surroundings.ts'
 import { VARIABLES_SIZE } from '../output/gateway-config.ts'
-import { type Digests, meaningOf } from './edits.ts'
 import { MAIN } from './generations.ts'
-import { withoutScripts } from './without-scripts.ts'
 
 /** A configuration that nginx accepts, without the files of any generation. */
 export interface Survey {
@@ -50,7 +54,7 @@ export interface Survey {
   readonly hasMinTimeout: boolean
   /** nginx warns that its table of variables is too small, and the operator has not sized it */
   readonly isShortOfVariables: boolean
-  /** for the tests of generations: see without-scripts.ts */
+  /** for the tests of generations */
   readonly quickFiles: ReadonlyMap<string, string>
 }
 
@@ -227,4 +231,63 @@ function timesOf(path: string): number[] {
 
 function namesIn(folder: string): string[] {
   return namesInFolder(folder).filter(name => !name.startsWith('.'))
+}
+
+// Compiling our scripts takes nginx most of the time of a small test. They are no part of a generation, and nginx has accepted
+// them with the operator's configuration. So the test of a generation imports an empty script in their place.
+
+const EMPTY_SCRIPT = 'raft-nginx-empty.js'
+const OUR_SNIPPET = /^snippets\/raft-nginx\/[\w-]+\.conf$/
+const IMPORT = /\b(js_import raft_\w+ from) [^;]+;/g
+
+/** For `MirroredTest.replaced`. @param dump output of `nginx -T` */
+export function withoutScripts(mainFile: string, dump: string): Map<string, string> {
+  const files = new Map([[EMPTY_SCRIPT, 'export default {}\n']])
+  for (const [path, text] of filesOfDump(dump)) {
+    const name = relative(dirname(mainFile), path)
+    const changed = OUR_SNIPPET.test(name) ? text.replace(IMPORT, `$1 ${EMPTY_SCRIPT};`) : text
+    if (changed !== text) files.set(name, changed)
+  }
+  return files
+}
+
+// Whether the operator's files differ from those that nginx has loaded. Pure.
+
+/** A digest of each file, by its path. */
+export type Digests = Readonly<Record<string, string>>
+
+/** Equal for texts that differ only in comments, layout and quoting. Empty: the file has no directives. */
+export function meaningOf(text: string): string {
+  const directives = parseDirectives(text)
+  return directives.length === 0 ? '' : JSON.stringify(directives.map(valuesOf))
+}
+
+function valuesOf({ name, args, block, lua }: Directive): unknown[] {
+  return [[name, ...args].map(unescaped), lua ?? block?.map(valuesOf) ?? null]
+}
+
+/** The first file that only one of them has, or that differs. */
+export function differingFile(one: Digests, other: Digests): string | null {
+  if (one === other) return null
+  const paths = [...Object.keys(one), ...Object.keys(other)]
+  return paths.find(path => one[path] !== other[path]) ?? null
+}
+
+/**
+ * What counts as loaded, if files were written between a load and our first look at it. Nobody knows what nginx has read in
+ * those, so they count as they were at the load before.
+ * @param written files and folders
+ */
+export function presumedLoaded(
+  present: Digests,
+  earlier: Digests,
+  written: readonly string[],
+): Digests {
+  const wasWritten = (path: string) => written.includes(path)
+  const wasRemoved = (path: string) =>
+    !(path in present) && written.some(folder => path.startsWith(`${folder}/`))
+  return Object.fromEntries([
+    ...Object.entries(present).filter(([path]) => !wasWritten(path)),
+    ...Object.entries(earlier).filter(([path]) => wasWritten(path) || wasRemoved(path)),
+  ])
 }

@@ -5,7 +5,7 @@
  *                                 http.conf         includes the other files
  *                                 sites.conf        nginx reads it after the operator's own servers
  *                                 sites/NAME.conf   the `server` block of one site
- *                                 streams/NAME.conf one site for TCP or UDP: see nginx/stream-line.ts
+ *                                 streams/NAME.conf one site for TCP or UDP: see nginx/sites-line.ts
  *                                 printed.json      all sites with open slots, in case the next generation must keep it
  *                                 sites.json        the versions of the sites in it, in case later ones are faulty
  *                                 generation.json   what it was made from

@@ -1,6 +1,6 @@
 /** What the compiler finds out about its host for sites. */
 
-import { existsSync, readlinkSync, realpathSync } from 'node:fs'
+import { existsSync, readlinkSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { basename, dirname, join } from 'node:path'
@@ -8,6 +8,9 @@ import { readOrEmpty } from '../../../lib/os/quiet-reads.ts'
 import { bracketed } from '../../../lib/os/sockets.ts'
 import { ROOT_FILES } from '../../../lib/os/trusted-roots.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
+import { HTTP2_TEXT, http2FileIn, type Protocols, protocolsOf } from '../../../nginx/http2-file.ts'
+import { writeDurable } from '../../../nginx/linked-directories.ts'
+import type { LinkPaths } from '../../../nginx/mirrored-test.ts'
 import { bootId } from '../../../nginx/nginx-processes.ts'
 import type { Config } from '../../../platform/settings/config.ts'
 import type { HostFacts, HostQuestions } from '../site-renderer.ts'
@@ -98,4 +101,46 @@ function realPath(path: string): string {
 /** Rendered without `traffic.directory`, the snippet has only comments. */
 function countsTraffic(snippet: string): boolean {
   return /^include /m.test(readOrEmpty(snippet))
+}
+
+// Knows how this host's nginx turns on HTTP/2 and whether it has HTTP/3. Keeps the file of nginx/http2-file.ts only while nginx can read it.
+
+interface Seen {
+  readonly master: number | null
+  /** when the binary has last changed */
+  readonly changedAt: number | null
+  readonly protocols: Protocols
+}
+
+export class Http2Keeper {
+  readonly file: string
+  readonly #binary: string
+  #seen: Seen | null = null
+
+  constructor({ binary, workDirectory }: LinkPaths) {
+    this.#binary = binary
+    this.file = http2FileIn(workDirectory)
+  }
+
+  /** @param master process id; null: nginx does not run */
+  look(master: number | null): Protocols {
+    const changedAt = parsedOrNull(() => statSync(this.#binary).ctimeMs)
+    const last = this.#seen?.master === master ? this.#seen : null
+    // A master that is older than the binary would refuse the directive.
+    const isKnown =
+      last?.changedAt === changedAt || (master !== null && last?.protocols.http2 === 'socket')
+    const protocols = last !== null && isKnown ? last.protocols : protocolsOf(this.#binary)
+    this.#seen = { master, changedAt, protocols }
+    if (protocols.http2 !== 'server') rmSync(this.file, { force: true })
+    else if (!existsSync(this.file)) {
+      writeDurable(this.#staged(), HTTP2_TEXT, 0o600)
+      renameSync(this.#staged(), this.file)
+    }
+    return protocols
+  }
+
+  /** Not matched by the pattern with which sites include the file. */
+  #staged(): string {
+    return this.file.replace(/\.conf$/, '.new')
+  }
 }

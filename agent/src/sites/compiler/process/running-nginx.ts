@@ -26,8 +26,7 @@ import {
   workersOf,
 } from '../../../nginx/nginx-processes.ts'
 import type { Workers } from '../../model/rules/compiled.ts'
-import type { Configuration } from './configuration.ts'
-import { type Digests, differingFile, presumedLoaded } from './edits.ts'
+import { type Configuration, type Digests, differingFile, presumedLoaded } from './configuration.ts'
 import type { Generation, Generations } from './generations.ts'
 
 /** One reading of the configuration by nginx's master. */

@@ -17,13 +17,11 @@ import { lineFileOf, mendSiteLog, type SiteLog } from '../../../nginx/site-logs.
 import {
   SITES_LINE_FILE,
   SITES_LINE_TEXT,
-  UNQUOTED_SITES_LINE_TEXT,
-} from '../../../nginx/sites-line.ts'
-import {
   STREAM_LINE_FILE,
   STREAM_LINE_TEXT,
   STREAM_SITES_FILE,
-} from '../../../nginx/stream-line.ts'
+  UNQUOTED_SITES_LINE_TEXT,
+} from '../../../nginx/sites-line.ts'
 import type { Config } from '../../../platform/settings/config.ts'
 import { isStreamKey } from '../../model/pools/route.ts'
 import type { Finding } from '../../model/rules/findings.ts'
@@ -48,8 +46,13 @@ import {
   SERVED_SITES,
   type SitesPart,
 } from './generations.ts'
-import { addressesOfHost, hostFacts, type NginxFacts, networkOfHost } from './host-facts.ts'
-import { Http2Keeper } from './http2-keeper.ts'
+import {
+  addressesOfHost,
+  Http2Keeper,
+  hostFacts,
+  type NginxFacts,
+  networkOfHost,
+} from './host-facts.ts'
 import { hasOnlyOpened, ListenerWatch } from './listener-watch.ts'
 import { WorkerFiles } from './worker-files.ts'
 

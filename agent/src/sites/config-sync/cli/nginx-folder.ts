@@ -32,7 +32,7 @@ import {
 } from '../../../nginx/config/syntax.ts'
 import { refusalOf, testInPlace } from '../../../nginx/mirrored-test.ts'
 import { prefixOf } from '../../../nginx/nginx-binary.ts'
-import { STREAM_LINE_FILE, STREAM_LINE_TEXT } from '../../../nginx/stream-line.ts'
+import { STREAM_LINE_FILE, STREAM_LINE_TEXT } from '../../../nginx/sites-line.ts'
 import { installationPaths, isWithin } from '../../../platform/settings/installation-paths.ts'
 import { COMPANION_DEFAULTS } from '../companion/command.ts'
 import { isInCertbotFolder } from '../companion/host-files.ts'

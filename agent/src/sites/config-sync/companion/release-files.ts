@@ -15,7 +15,7 @@ import { basename, join } from 'node:path'
 import { decodeText } from '../../../lib/os/files.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { harmlessLine } from '../../../lib/pure/harmless.ts'
-import { STREAM_LINE_FILE } from '../../../nginx/stream-line.ts'
+import { STREAM_LINE_FILE } from '../../../nginx/sites-line.ts'
 import { FOLDER_BY_READERS } from './readers.ts'
 import { upstreamBlock } from './upstream.ts'
 

@@ -17,7 +17,7 @@ import {
   STREAM_SITES_FILE,
   STREAM_SITES_LINE,
   streamPlaceOf,
-} from '../../../nginx/stream-line.ts'
+} from '../../../nginx/sites-line.ts'
 import type { Description } from '../../compiler/process/generations.ts'
 import { compiledLinkOf } from './host-differences.ts'
 

@@ -2,7 +2,7 @@
  * What one gateway's nginx can hold, and each site's share of it. Pure, and without schemas, so that the page can use it.
  *
  *     host/nginx-limits.ts                    raises the limits in nginx.conf
- *     compiler/process/host-capacity.ts       reads the limits of nginx and its host
+ *     compiler/process/capacity-keeper.ts       reads the limits of nginx and its host
  *     compiler/process/capacity-keeper.ts     follows the free disk space
  *     sites/site/render/                  connection-limit.ts, temporary-files.ts and cache-zones.ts enforce the shares
  *     sites/traffic/health/capacity.ts     names the site that hangs or uses up its share

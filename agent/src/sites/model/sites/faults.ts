@@ -2,6 +2,7 @@
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import type { FieldError } from '../../../types/field-errors.ts'
 import { RUNS_RULES } from '../rules/limit-fields.ts'
+import { setsAccess } from './access.ts'
 import { locationFor, pathLimitOf, resolveLocations } from './locations.ts'
 import { USERS_MAX } from './options/access.ts'
 import type { Fields, Option } from './options/option.ts'
@@ -16,8 +17,9 @@ import {
   type SpecPath,
   targetPathAround,
 } from './parts.ts'
+import { patternFault } from './patterns.ts'
 import { phpFaults } from './php-faults.ts'
-import { entryFaults, patternFaults } from './routing-faults.ts'
+import { capturesOf, examplePath, highestCapture } from './rewrites.ts'
 import type { SiteSpec } from './site.ts'
 import { httpOnlyFaults, isStream, streamFaults } from './streams.ts'
 
@@ -189,4 +191,72 @@ function ofPath(site: SiteSpec, path: SpecPath, earlier: readonly SpecPath[]): s
   if (targetsOf(path).length > 0 || hasMatcher(path)) return false
   const isLacking = targetsOf(site).length === 0 && !targetPathAround(site.paths ?? [], path)
   return isLacking && `${path.path} needs backends, a pool, a redirect or a directory`
+}
+
+// The mistakes in a site's suffixes, patterns and rewrites.
+
+/** Each is a block in nginx. */
+const COMBINATIONS_MAX = 256
+
+/** No pattern of a site may be run while it has one of these. */
+export function patternFaults(site: SiteSpec): FieldError[] {
+  const { paths = [] } = site
+  if (!paths.some(hasMatcher)) return []
+  const invalid = paths.flatMap(({ pattern }, at) => {
+    const message = pattern === undefined ? null : patternFault(pattern)
+    return message === null ? [] : { field: `paths.${at}.pattern`, message }
+  })
+  if (invalid.length > 0) return invalid
+  const message = sizeFault(site)
+  return message ? [{ field: 'paths', message }] : []
+}
+
+function sizeFault(site: SiteSpec): string | false {
+  const locations = resolveLocations(site)
+  const count = locations.filter(hasMatcher).length
+  if (count > COMBINATIONS_MAX)
+    return `its suffixes and patterns form ${count} combinations with its paths, and the limit is ${COMBINATIONS_MAX}: give them a path, or begin patterns with ^/ and a name`
+  return (
+    pathLimitOf(locations) === 0 &&
+    'its patterns can backtrack so far that one request could stall nginx: begin them with ^, and write [^/]+ in place of .*'
+  )
+}
+
+/** @returns each field with its mistake, if it has one */
+export function entryFaults(site: SiteSpec, entry: SpecPath): [string, string | false][] {
+  const { suffixes, pattern, exact, access, strip, ignoreCase, path, ...rest } = entry
+  const rewrite: [string, string | false] = ['rewrite', rewriteFault(site, entry)]
+  if (!hasMatcher(entry))
+    return [
+      rewrite,
+      ['ignoreCase', Boolean(ignoreCase) && 'has no effect without suffixes or a pattern'],
+    ]
+  const isIdle = !access && !strip && Object.values(rest).every(value => value === undefined)
+  return [
+    rewrite,
+    [
+      'pattern',
+      Boolean(suffixes && pattern) && 'an entry can have suffixes or a pattern, not both',
+    ],
+    ['exact', Boolean(exact) && 'an exact path cannot have suffixes or a pattern'],
+    [
+      access === undefined ? 'public' : 'access',
+      setsAccess(entry) &&
+        'suffixes and patterns cannot have access settings of their own: set the access on a path or an exact path',
+    ],
+    ['path', isIdle && `${pathKey(entry)} needs a target or an option`],
+  ]
+}
+
+function rewriteFault(site: SiteSpec, entry: SpecPath): string | false {
+  const { rewrite } = entry
+  if (rewrite === undefined) return false
+  const highest = highestCapture(rewrite)
+  if (highest > capturesOf(entry))
+    return `there is no $${highest}: with a pattern, $1 to $9 are its groups; without a pattern, $1 is the rest of the path`
+  const next = locationFor(resolveLocations(site), examplePath(rewrite))
+  return (
+    next.rewrite !== undefined &&
+    `leads to ${pathKey(next)}, which rewrites too; a request is rewritten only once`
+  )
 }

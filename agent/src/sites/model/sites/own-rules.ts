@@ -8,7 +8,7 @@ import type { DerivedRule } from '../rules/kind.ts'
 import { BURST_MAX, parseRate } from '../rules/limit-fields.ts'
 import { behindFrontControllers } from './other-urls.ts'
 import { INDEX_SCRIPT } from './php.ts'
-import { rewritesTo } from './rewritten-limits.ts'
+import { rewritesTo } from './rewrites.ts'
 import type { Site } from './site.ts'
 
 /** The nginx variable that the servers of a site set to its name, before they apply rules. */

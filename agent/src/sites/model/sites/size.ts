@@ -17,7 +17,7 @@ const LINE_BYTES = 100
 const PATTERN_STEPS_MAX = 25_000
 /** Hashing one takes some milliseconds. */
 const PASSWORDS_MAX = 2_000
-/** nginx removes each spelling of a request header, unless they are more: see render/header-names.ts. */
+/** nginx removes each spelling of a request header, unless they are more: see render/request-headers.ts. */
 const SPELLINGS_MAX = 16
 /** Within all three, rendering a site takes some tens of milliseconds. */
 const SMALL = { locations: 16, repeatedBytes: 40_000, locationsTimesChars: 60_000 }

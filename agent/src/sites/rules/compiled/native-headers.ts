@@ -38,8 +38,7 @@ import { type NativePart, type Surroundings, WORD_BYTES_MAX } from '../../model/
 import type { NativeInput } from '../../model/rules/kind.ts'
 import { SiteReach } from '../../model/rules/site-reach.ts'
 import { type Pattern, parsePattern } from '../pattern.ts'
-import type { OrderedRule } from '../pattern-compiler.ts'
-import { patternTrigger } from './pattern-triggers.ts'
+import { type OrderedRule, patternTrigger } from '../pattern-compiler.ts'
 
 interface Rule extends OrderedRule {
   readonly headers: Readonly<Record<string, string>>

@@ -25,7 +25,7 @@ import {
 } from '../../compiler/output/directives.ts'
 import { literal } from '../../compiler/output/tables.ts'
 import { text, type Value, variable, verbatim } from '../../compiler/output/values.ts'
-import { gateOf } from '../../compiler/rules/path-gate.ts'
+import { gateOf } from '../../compiler/rules/triggers.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import {
   type CompiledSite,
@@ -35,8 +35,7 @@ import {
   WORD_BYTES_MAX,
 } from '../../model/rules/compiled.ts'
 import { SiteReach } from '../../model/rules/site-reach.ts'
-import { storedRulePattern } from '../pattern-compiler.ts'
-import { patternTrigger } from './pattern-triggers.ts'
+import { patternTrigger, storedRulePattern } from '../pattern-compiler.ts'
 
 interface Rule extends CommonFields {
   readonly generation: number

@@ -18,11 +18,11 @@ import {
   expressionWarnings,
   ORDERED_FIELDS,
   PatternCompiler,
+  patternTestForUrl,
   schemeNote,
   withOrder,
 } from '../pattern-compiler.ts'
 import { mayOverlap, PATTERN_SITE_SCOPE } from '../pattern-rights.ts'
-import { patternTestForUrl } from '../pattern-search.ts'
 import { headerPlaceholderMessage } from '../placeholders.ts'
 
 /** A rule may not set these headers, because a duplicate would corrupt the response. */

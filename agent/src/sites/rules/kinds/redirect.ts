@@ -10,7 +10,6 @@
 import { z } from 'zod'
 import type { RedirectAction } from '../../../types/njs-types.ts'
 import { parsedBy, type RuleKind } from '../../model/rules/kind.ts'
-import { patternTrigger } from '../compiled/pattern-triggers.ts'
 import { ExpressionStartReviewer } from '../expressions/alike.ts'
 import {
   captureFault,
@@ -24,11 +23,12 @@ import {
   expressionWarnings,
   ORDERED_FIELDS,
   PatternCompiler,
+  patternTestForUrl,
+  patternTrigger,
   schemeNote,
   withOrder,
 } from '../pattern-compiler.ts'
 import { mayOverlap, PATTERN_SITE_SCOPE } from '../pattern-rights.ts'
-import { patternTestForUrl } from '../pattern-search.ts'
 import { certainPlaceholderFault, targetPlaceholderMessage } from '../placeholders.ts'
 import { splitTarget } from '../redirect-loops/browser.ts'
 import { LoopReviewer } from '../redirect-loops/loops.ts'

@@ -1,6 +1,6 @@
 /**
  * The formats of Cloudflare's Bulk Redirects and of Akamai's Edge Redirector, for `raft-nginx
- * redirect import`. In each definition (table-format.ts), `fits` recognizes a file by its column
+ * redirect import`. In each definition (sheet.ts), `fits` recognizes a file by its column
  * titles, `columns` maps our name for each column to its title, and `read` converts one row into
  * redirects that behave as in that product. A row that we cannot reproduce is refused.
  *
@@ -19,8 +19,7 @@ import {
   withSubpaths,
   withWholeQuery,
 } from './redirect.ts'
-import type { Row, SheetRow } from './sheet.ts'
-import { hasEnded, readExpiryTime, tableFormat } from './table-format.ts'
+import { hasEnded, type Row, readExpiryTime, type SheetRow, tableFormat } from './sheet.ts'
 
 /**
  * Recognizes a Cloudflare file that has no header row. Each row of such a file has a source with a

@@ -1,6 +1,6 @@
 /**
  * The export formats of content management systems and shops, for `raft-nginx redirect import`. In
- * each definition (table-format.ts), `fits` recognizes a file by its column titles, `columns` maps
+ * each definition (sheet.ts), `fits` recognizes a file by its column titles, `columns` maps
  * our name for each column to its title, and `read` converts one row into redirects that behave as
  * in that product. `rank` reproduces the order in which the product tries its rows, lowest first. A
  * row that we cannot reproduce is refused. `bookkeeping` matches the columns that have no effect on
@@ -28,8 +28,13 @@ import {
   withEitherSlash,
   withLeadingSlash,
 } from './redirect.ts'
-import type { Row } from './sheet.ts'
-import { hasEnded, ONLY_MISSING_PAGES_NOTE, readExpiryTime, tableFormat } from './table-format.ts'
+import {
+  hasEnded,
+  ONLY_MISSING_PAGES_NOTE,
+  type Row,
+  readExpiryTime,
+  tableFormat,
+} from './sheet.ts'
 
 /** Returns a rank that puts a source with a query before the same source without one. */
 function queryFirst(from: string): number {

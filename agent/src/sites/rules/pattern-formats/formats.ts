@@ -13,12 +13,10 @@ import { BIGCOMMERCE, DRUPAL, GHOST, MAGENTO, RETOUR, TYPO3, WAGTAIL } from './c
 import type { FormatName } from './format-names.ts'
 import { FIREBASE, HUBSPOT, VERCEL, VERCEL_BULK, WEBFLOW } from './hosts.ts'
 import { hasNetlifySyntax, readCloudflarePages, readNetlify, readSquarespace } from './lines.ts'
-import { isMap, readRedirectMap } from './nginx-map.ts'
-import { hasRewrites, readRewrites } from './nginx-rewrites.ts'
+import { hasRewrites, isMap, readRedirectMap, readRewrites } from './nginx-map.ts'
 import { OWN_CSV, OWN_CSV_WITHOUT_TITLES, withTitlesChecked } from './plain.ts'
 import type { ParsedFile } from './redirect.ts'
-import { jsonToSheet, parseJson, readCsv } from './sheet.ts'
-import type { TableFormat } from './table-format.ts'
+import { jsonToSheet, parseJson, readCsv, type TableFormat } from './sheet.ts'
 import {
   RANK_MATH,
   REDIRECTION_CSV,

@@ -2,7 +2,7 @@
  * Reads the CSV and JSON redirect files of Vercel, Firebase, Webflow and HubSpot for `raft-nginx
  * redirect import`.
  *
- * Each format is a `tableFormat` definition (table-format.ts):
+ * Each format is a `tableFormat` definition (sheet.ts):
  * - `fits` recognizes a file by its column titles.
  * - `columns` maps our name for each column to its title. `from` is a redirect's source, and `to`
  *   its target.
@@ -23,7 +23,7 @@ import { fromPcre } from '../../../lib/pure/pcre.ts'
 import { isRecord } from '../../model/sites/options/value-types.ts'
 import { groupIfAlternation, redirectsForRegex } from './expressions.ts'
 import { quoted, type Redirect, splitUrl, toExactPattern, withEitherSlash } from './redirect.ts'
-import { tableFormat } from './table-format.ts'
+import { tableFormat } from './sheet.ts'
 import {
   firebaseTemplate,
   placeholdersToCaptures,

@@ -15,8 +15,7 @@
 
 import { normalizeCsvTitle } from '../../changes/cli/input.ts'
 import { parseRedirectStatus, parseStatusCode, quoted, splitUrl } from './redirect.ts'
-import type { Row, Sheet } from './sheet.ts'
-import { tableFormat } from './table-format.ts'
+import { type Row, type Sheet, tableFormat } from './sheet.ts'
 
 const URL_WORD = '(?:page)?(?:url|path|uri|link|address)?'
 /** Matches the titles of the source column, such as `from`, `Old URL` or `Redirect from`. */

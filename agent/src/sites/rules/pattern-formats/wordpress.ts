@@ -1,6 +1,6 @@
 /**
  * The export formats of the WordPress plugins Redirection (CSV and JSON), Yoast SEO, Rank Math and
- * Safe Redirect Manager, for `raft-nginx redirect import`. In each definition (table-format.ts),
+ * Safe Redirect Manager, for `raft-nginx redirect import`. In each definition (sheet.ts),
  * `fits` recognizes a file by its column titles, `columns` maps our name for each column to its
  * title, and `read` converts one row into redirects that behave as in that plugin. `row.choice`
  * maps a cell's value to a result, and refuses the row for any other value.
@@ -33,7 +33,7 @@ import {
   withLeadingSlash,
   withWholeQuery,
 } from './redirect.ts'
-import { tableFormat } from './table-format.ts'
+import { tableFormat } from './sheet.ts'
 
 /**
  * Converts a regular expression of the plugin Redirection, which matches the path together with its

@@ -11,7 +11,7 @@ import { literalStart } from '../../model/expressions/expression.ts'
 import { SiteNames } from '../../model/sites/names.ts'
 import { barePath, covers, pathKey, type SpecLocation } from '../../model/sites/parts.ts'
 import { prefixTestOf } from '../../model/sites/patterns.ts'
-import { rewritesTo } from '../../model/sites/rewritten-limits.ts'
+import { rewritesTo } from '../../model/sites/rewrites.ts'
 import { SITE } from '../kind.ts'
 import { fullFieldName, inEachLocation, isServing, type SiteCheck } from './site-check.ts'
 

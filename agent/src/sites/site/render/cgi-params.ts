@@ -20,8 +20,9 @@ import { template, text, type Value, variable, verbatim } from '../../compiler/o
 import { fileBaseOf, type ResolvedLocation } from '../../model/sites/locations.ts'
 import { knowsUser } from '../../model/sites/parts.ts'
 import { headerParam, runsPhp } from '../../model/sites/php.ts'
+import { responseBuffers } from './buffering.ts'
 import { requestTarget } from './changed-path.ts'
-import type { SiteScope } from './context.ts'
+import { override, type SiteScope } from './context.ts'
 import { nginxModuleOf } from './protocols.ts'
 import { namedMap } from './variables.ts'
 
@@ -152,4 +153,29 @@ function uwsgiParams({ strip, base }: ResolvedLocation): Param[] {
     ...when<Param>(strip && base, ['SCRIPT_NAME', text(base)]),
     ['PATH_INFO', variable('uri')],
   ]
+}
+
+// Renders the lines that a site's server block needs if it has FastCGI (PHP) or uwsgi backends:
+// buffering, retries and buffer sizes. proxy.ts adds them to the corresponding lines for HTTP
+// backends.
+//
+// `scope.inherited` has the directives of the operator's `http {}`.
+
+const MODULES = ['fastcgi', 'uwsgi'] as const
+
+/** Returns the server block's lines for each of the two modules that the site uses. */
+export function cgiDefaults(scope: SiteScope): Statements {
+  const usedModules = MODULES.filter(module =>
+    scope.locations.some(location => nginxModuleOf(location) === module),
+  )
+  return usedModules.flatMap(module => [
+    directive(`${module}_buffering`, 'off'),
+    // With ordinary `upstream` blocks (`isPlain`), each location has its own line (retry.ts).
+    // Otherwise an njs script chooses the backends and retries.
+    ...when(!scope.form.isPlain, directive(`${module}_next_upstream`, 'off')),
+    ...responseBuffers(module, scope),
+    // The operator's `http {}` may allow invalid header names. The site forbids them again, because
+    // PHP would read a visitor's header X.Real.IP as X-Real-IP.
+    ...when(module === 'fastcgi', ...override(scope, 'ignore_invalid_headers', 'on')),
+  ])
 }

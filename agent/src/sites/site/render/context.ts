@@ -54,7 +54,7 @@ export interface SiteContext {
   readonly inherited: ReadonlyMap<string, readonly string[]>
   /** The lines that restore nginx's defaults where `http {}` has changed them: see inherited/table.ts. */
   readonly resets: Statements
-  /** What stands for the `expires` of `http {}`, if it has one: see inherited/expires.ts. */
+  /** What stands for the `expires` of `http {}`, if it has one: see inherited/treatments.ts. */
   readonly operatorExpires: Statements | null
   /**
    * The `add_header` lines at http level, by header name: the operator's own, and those from the
@@ -68,7 +68,7 @@ export interface SiteContext {
   readonly keepsSlashes: boolean
   /**
    * True if one of the operator's server blocks on the HTTPS port sets headers for its backends.
-   * The site must then not allow underscores in header names: see header-names.ts.
+   * The site must then not allow underscores in header names: see request-headers.ts.
    */
   readonly sharesTlsWithProxy: boolean
   /** The media types in the operator's `http {}`, by extension. */

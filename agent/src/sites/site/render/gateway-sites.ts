@@ -45,8 +45,7 @@ import type { SiteContext } from './context.ts'
 import type { SharedDefaults } from './defaults.ts'
 import { chooseSiteForm, type SiteForm } from './form.ts'
 import { lengthFault } from './hash-sizes.ts'
-import { guardedExpires } from './inherited/expires.ts'
-import { Inheritance } from './inherited/treatments.ts'
+import { guardedExpires, Inheritance } from './inherited/treatments.ts'
 import { type Endpoint, Listeners } from './listeners.ts'
 import { type NginxModule, nginxModuleOf } from './protocols.ts'
 import { poolUseOf } from './proxy.ts'
@@ -197,7 +196,7 @@ export class GatewaySites {
 
   /**
    * Returns true if one of the operator's server blocks sets headers for its backends, and listens
-   * on the usual HTTPS port or on one of these TLS ports. header-names.ts explains why that
+   * on the usual HTTPS port or on one of these TLS ports. request-headers.ts explains why that
    * matters.
    */
   sharesTlsWithProxy(endpoints: readonly Endpoint[]): boolean {

@@ -51,7 +51,6 @@ import type { Site } from '../../model/sites/site.ts'
 import { isStream, streamPortsOf } from '../../model/sites/streams.ts'
 import { transportRows } from '../../model/sites/transports.ts'
 import { serverBlockHash } from '../kind.ts'
-import { HTTP_ZONE, zoneResizer } from './backend-zone.ts'
 import { type CacheZone, cachePathDirective, cacheZonesOf } from './cache-zones.ts'
 import { canFollowPools } from './changed-pool.ts'
 import { GatewaySites, type ServedSite } from './gateway-sites.ts'
@@ -61,6 +60,7 @@ import { probeSocketsOf } from './probe.ts'
 import { ResourceClaims } from './site-listeners.ts'
 import { GatewayStreams } from './streams/gateway-streams.ts'
 import { defaultServer, endpointsOf, reserveNames } from './unknown-names.ts'
+import { HTTP_ZONE, zoneResizer } from './upstreams.ts'
 
 export const SITE_RENDERER: SiteRenderer = {
   hostQuestions,

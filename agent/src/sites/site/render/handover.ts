@@ -1,7 +1,7 @@
 /**
  * Renders the lines by which a location passes some requests on to a named location: WebSockets,
  * event streams, and requests that bypass the cache. These requests must not be buffered. They need
- * another location, because nginx can turn buffering off only for a whole location. ranges.ts has
+ * another location, because nginx can turn buffering off only for a whole location. cache.ts has
  * a further case. locations.ts writes the named locations.
  */
 import {
@@ -14,7 +14,7 @@ import {
 import type { Value } from '../../compiler/output/values.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
 import { runsPhp } from '../../model/sites/php.ts'
-import { allowedUpgrade } from './upgrades.ts'
+import { allowedUpgrade } from './request-headers.ts'
 
 /** Sends WebSockets, other allowed upgrades and event streams to the location `name`. */
 export function handOverStreams(location: SiteLocation, name: Value): Statements {

@@ -41,18 +41,26 @@ import { runsPhp } from '../../model/sites/php.ts'
 import { accelRedirectGuard, emptyServerRoot } from './accel-redirect.ts'
 import { signInErrorPage } from './access-service.ts'
 import { lengthGuard, responseBuffering } from './buffering.ts'
-import { cacheBypassVariable, cacheDirectives, usesCache, withoutCache } from './cache.ts'
+import {
+  cacheBypassVariable,
+  cacheDirectives,
+  passedRangeDirectives,
+  usesCache,
+  wholeRangeDirectives,
+  wholeRangeVariable,
+  withoutCache,
+} from './cache.ts'
 import type { SiteScope } from './context.ts'
 import { locationCors } from './cors.ts'
 import { interceptsOnlyOthers } from './error-pages.ts'
 import {
+  directoryDirectives,
   missingFileDirectives,
   needsLookup,
   tryExtensionsAndIndex,
   tryFile,
-} from './file-lookup.ts'
-import { directoryDirectives } from './files.ts'
-import { fixedResponse } from './fixed-response.ts'
+} from './files.ts'
+import { fixedResponse, redirectDirectives } from './fixed-response.ts'
 import { hasAlternativeBackend, routeFor } from './form.ts'
 import { handOver, handOverStreams } from './handover.ts'
 import { passToMachine, RETRY_LATER } from './machines.ts'
@@ -66,8 +74,6 @@ import {
   resendPassDirectives,
   retryPassDirectives,
 } from './proxy.ts'
-import { passedRangeDirectives, wholeRangeDirectives, wholeRangeVariable } from './ranges.ts'
-import { redirectDirectives } from './redirect.ts'
 import { ALLOWED_METHODS } from './response-headers.ts'
 import { needsResendLocation, nginxRetryDirectives, RETRY_OR_RESEND } from './retry.ts'
 import { rewriteDirectives } from './rewrites.ts'
@@ -207,7 +213,7 @@ class Locations {
    * Passes requests to the backends. A cache, buffering or a timeout would break streams
    * (WebSockets and event streams). So a location with such a setting hands streams over to a named
    * location without it. Requests that bypass the cache get a named location too, and so does
-   * `Range: bytes=0-` (ranges.ts).
+   * `Range: bytes=0-` (cache.ts).
    */
   #poolLines(location: ResolvedLocation): Statements {
     const settings = this.#settings.of(location)

@@ -5,7 +5,7 @@
  *
  * For the request's path in the directory, the first of these cases applies:
  *
- *     a file that is no script       is served by file-lookup.ts, before this file's lines run
+ *     a file that is no script       is served by files.ts, before this file's lines run
  *     a listed script that exists    runs, with the rest of the path as PATH_INFO
  *     a folder with index.php        runs that script, if it is listed
  *     a folder with index.html       gets that page
@@ -49,8 +49,7 @@ import {
 } from '../../model/sites/php.ts'
 import { PATH_INFO_VARIABLE, REAL_ROOT_VARIABLE, SCRIPT_VARIABLE } from './cgi-params.ts'
 import type { SiteScope } from './context.ts'
-import { indexPage, RELATIVE_PATH, redirectToSelf } from './file-lookup.ts'
-import { rootDirectives } from './files.ts'
+import { indexPage, RELATIVE_PATH, redirectToSelf, rootDirectives } from './files.ts'
 import { locationRegex } from './matchers.ts'
 import { namedMap } from './variables.ts'
 

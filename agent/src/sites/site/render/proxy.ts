@@ -35,9 +35,9 @@ import { isProxied } from '../../model/sites/machines.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
 import { runsPhp, usesCgi } from '../../model/sites/php.ts'
 import { backendTls } from './backend-tls.ts'
-import { grpcBuffer, responseBuffers } from './buffers.ts'
+import { grpcBuffer, responseBuffers } from './buffering.ts'
 import { canaryCookie, chosenPool } from './canary.ts'
-import { cgiDefaults } from './cgi.ts'
+import { cgiDefaults } from './cgi-params.ts'
 import {
   canFollowPools,
   ifPoolChanged,

@@ -9,24 +9,25 @@ import {
   comment,
   directive,
   entry,
+  returnIf,
   type Statements,
   when,
 } from '../../compiler/output/directives.ts'
 import { trustedHeaders } from '../../compiler/output/trusted-headers.ts'
 import { text, type Value, variable, verbatim } from '../../compiler/output/values.ts'
+import { variableOf } from '../../model/rules/kind.ts'
 import type { ResolvedLocation } from '../../model/sites/locations.ts'
 import { knowsUser, type SiteLocation } from '../../model/sites/parts.ts'
 import { usesCgi } from '../../model/sites/php.ts'
 import { cgiParams } from './cgi-params.ts'
-import { certificateHeaders } from './client-certificates.ts'
-import type { SiteScope } from './context.ts'
-import { otherSpellings } from './header-names.ts'
+import type { SiteContext, SiteScope } from './context.ts'
+import { escapeRegex } from './escapes.ts'
 import { sourcedHeaders } from './header-sources.ts'
 import { FORWARDED_HOST, HOST } from './host-header.ts'
 import { http3Headers } from './http3.ts'
 import { type NginxModule, nginxModuleOf } from './protocols.ts'
-import { upgradeHeaders } from './upgrades.ts'
-import { namedMap } from './variables.ts'
+import { certificateHeaders } from './tls.ts'
+import { digestNamedMap, namedMap } from './variables.ts'
 
 export type Header = readonly [name: string, value: Value]
 
@@ -59,7 +60,7 @@ const SPELLINGS_NOTE = comment(
 
 /**
  * Returns the `*_set_header` lines. Of several headers with one name, the last one wins. Spellings
- * with `_` in place of `-` are removed, so that a visitor cannot forge a header (header-names.ts).
+ * with `_` in place of `-` are removed, so that a visitor cannot forge a header.
  */
 export function setHeaders(module: NginxModule, headers: readonly Header[]): Statements {
   const own = lastHeaderByName(headers)
@@ -177,4 +178,114 @@ function identityHeaders({ access }: SiteLocation, { locations }: SiteScope): He
       (name, index): Header => [name, identityVariable(index)],
     ),
   ]
+}
+
+// Renders the request headers `Upgrade` and `Connection` for backends. WebSockets are always
+// allowed, and the option `upgrades` names further protocols. `Upgrade` is passed on only if its
+// value is exactly one allowed protocol. Otherwise a visitor could upgrade to h2c (HTTP/2 without
+// TLS), and send requests to the backend that nginx never checks.
+
+/**
+ * Returns a variable that has the request's `Upgrade` header if that protocol is allowed, and is
+ * empty otherwise. Returns null if the location allows only WebSockets.
+ */
+export function allowedUpgrade({ upgrades = [] }: SiteLocation): Value | null {
+  if (upgrades.length === 0) return null
+  const names = ['websocket', ...upgrades].map(escapeRegex).join('|')
+  const requested = variable('http_upgrade')
+  return digestNamedMap('upgrade', requested, [entry(String.raw`~*^(?:${names})\z`, requested)])
+}
+
+/**
+ * Returns the two headers. If only WebSockets are allowed, their values are variables that the
+ * installed snippets define.
+ */
+export function upgradeHeaders(location: SiteLocation): [name: string, value: Value][] {
+  const upgrade = allowedUpgrade(location)
+  const connection =
+    upgrade && digestNamedMap('conn', upgrade, [entry('', ''), entry('default', 'upgrade')])
+  return [
+    ['Connection', connection ?? variable('raft_pool_conn')],
+    ['Upgrade', upgrade ?? variable('raft_upgrade')],
+  ]
+}
+
+// Renders which request headers a site accepts, and lists the spellings of a header that must be
+// removed before a request goes to a backend.
+//
+// Sites accept underscores in header names, unlike nginx's default. But CGI-style applications read
+// `X_Forwarded_For` as `X-Forwarded-For`, so a visitor could forge a header with that spelling.
+// Therefore, whenever a site sets or removes a header, it also removes all spellings with
+// underscores.
+//
+// A site removes these spellings even if it forbids underscores itself. Until nginx has read
+// `Host`, it applies the `underscores_in_headers` of another server block: the block that the
+// client has named in its TLS handshake, or the default server.
+
+/**
+ * `otherSpellings` handles only header names with at most this many `-` or `_`, because each
+ * separator doubles the number of spellings.
+ */
+const SEPARATORS_MAX = 4
+const SEPARATOR = /[-_]/
+/** nginx's default is 8k. Cookies, tokens and Kerberos tickets may need more. */
+const HEADER_LINE_MAX = '32k'
+
+/**
+ * Returns the server block's lines that allow underscores and long headers. The operator's own
+ * settings are kept.
+ */
+export function headerParsingDirectives(
+  { inherited, sharesTlsWithProxy }: Pick<SiteContext, 'inherited' | 'sharesTlsWithProxy'>,
+  hasTls: boolean,
+): Statements {
+  // `inherited` has the arguments of the directives in the operator's `http {}`.
+  const [, size = '8k'] = inherited.get('large_client_header_buffers') ?? []
+
+  // Underscores stay forbidden if one of the operator's server blocks on the same TLS port sets
+  // headers for its backends (`sharesTlsWithProxy`). Otherwise a client could name this site by
+  // SNI, send a forged header with underscores, and then name the operator's block in `Host`.
+  const isSafe = !(hasTls && sharesTlsWithProxy)
+  return [
+    ...when(
+      isSafe && !inherited.has('underscores_in_headers'),
+      directive('underscores_in_headers', 'on'),
+    ),
+    ...when(size === '8k', directive('large_client_header_buffers', 4, HEADER_LINE_MAX)),
+  ]
+}
+
+/**
+ * Returns every other mixture of `-` and `_` in the name: `X-Real-IP` gives `X-Real_IP`,
+ * `X_Real-IP` and `X_Real_IP`. If there are too many, it returns none, and `longNameGuards`
+ * protects the header.
+ */
+export function otherSpellings(name: string): string[] {
+  const [first = '', ...words] = name.split(SEPARATOR)
+  if (hasTooManySpellings(name)) return []
+  const spellings = words.reduce(
+    (starts, word) => starts.flatMap(start => [`${start}-${word}`, `${start}_${word}`]),
+    [first],
+  )
+  return spellings.filter(spelling => spelling !== name)
+}
+
+/**
+ * Protects the headers that the site sets and whose names have too many spellings to remove. A
+ * request that already has such a header gets 400. One test is enough, because nginx's variable
+ * `$http_NAME` matches all spellings.
+ */
+export function longNameGuards({ locations }: SiteScope): Statements {
+  // The request headers that a site sets come from the options `requestHeaders` and
+  // `requestHeadersFrom`, and from the response of its login service.
+  const names = locations.flatMap(({ requestHeaders, requestHeadersFrom, access }) => [
+    ...Object.keys({ ...requestHeaders, ...requestHeadersFrom }),
+    ...(access?.service?.headers ?? []),
+  ])
+  const variables = names.filter(hasTooManySpellings).map(name => variableOf(`header:${name}`))
+  return [...new Set(variables)].map(name => returnIf(400, variable(name), '!=', ''))
+}
+
+function hasTooManySpellings(name: string): boolean {
+  return name.split(SEPARATOR).length > SEPARATORS_MAX + 1
 }

@@ -33,29 +33,28 @@ import { accessDirectives } from './access.ts'
 import { accessLogs } from './access-log.ts'
 import { serviceLocations } from './access-service.ts'
 import { failedAttemptLocation } from './changed-pool.ts'
-import {
-  foreignCertificateGuard,
-  missingCertificateGuard,
-  verifyClients,
-} from './client-certificates.ts'
 import { compression, noTransform } from './compression.ts'
 import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
 import { siteCors } from './cors.ts'
 import { SharedDefaults } from './defaults.ts'
-import { errorLocations, serverErrorPages } from './error-pages.ts'
+import { errorLocations, maintenanceLocation, serverErrorPages } from './error-pages.ts'
 import { fileTypes } from './file-types.ts'
-import { headerParsingDirectives, longNameGuards } from './header-names.ts'
 import { locationBlocks } from './locations.ts'
 import { markWatchers } from './machines.ts'
-import { maintenanceLocation } from './maintenance.ts'
 import { pathLengthGuard } from './matchers.ts'
 import { probeLocation, probeRewrite } from './probe.ts'
 import { proxyDefaults, timeouts } from './proxy.ts'
-import { requestHeaders } from './request-headers.ts'
+import { headerParsingDirectives, longNameGuards, requestHeaders } from './request-headers.ts'
 import { responseHeaders } from './response-headers.ts'
 import { BlockSettings } from './settings.ts'
 import { spellingGuards } from './spellings.ts'
-import { httpsRedirect, tlsCiphers } from './tls.ts'
+import {
+  foreignCertificateGuard,
+  httpsRedirect,
+  missingCertificateGuard,
+  tlsCiphers,
+  verifyClients,
+} from './tls.ts'
 import { declareVariables } from './variables.ts'
 
 /**

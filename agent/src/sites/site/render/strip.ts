@@ -22,7 +22,7 @@ import { pathChangeVariable } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { escapeForUrl, escapeRegex, NO_DOT_SEGMENT } from './escapes.ts'
 import { nginxModuleOf } from './protocols.ts'
-import { keepsSentCaptures, SENT_URL } from './sent-captures.ts'
+import { keepsSentCaptures, SENT_URL } from './rewrites.ts'
 import { digestNamedMap, namedMap, settableVariable } from './variables.ts'
 
 /** The name of the variable with the prefix to strip, escaped as in a URL. */

@@ -22,8 +22,8 @@ import { verbatim } from '../../compiler/output/values.ts'
 import { isWildcard, normalName } from '../../model/host-names.ts'
 import { includeSnippet } from './context.ts'
 import type { GatewaySites, ServedSite } from './gateway-sites.ts'
-import { headerParsingDirectives } from './header-names.ts'
 import type { Endpoint } from './listeners.ts'
+import { headerParsingDirectives } from './request-headers.ts'
 import { certificateDirective, REJECT_HANDSHAKE } from './tls.ts'
 
 /**

@@ -122,7 +122,7 @@ export const IN_HTTP: readonly Row[] = [
   ],
   ['error_page', named('makes nginx look for that page in each site', { values: / [/@$]\S*$/ })],
 
-  // Responses. expires.ts keeps `expires` away from private responses.
+  // Responses. treatments.ts keeps `expires` away from private responses.
   [
     'expires',
     named(

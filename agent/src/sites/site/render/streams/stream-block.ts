@@ -5,7 +5,7 @@
  * $raft_upstream`.
  */
 
-import { STREAM_BLOCK_FILE, STREAM_SITES_FILE } from '../../../../nginx/stream-line.ts'
+import { STREAM_BLOCK_FILE, STREAM_SITES_FILE } from '../../../../nginx/sites-line.ts'
 import {
   BLANK_LINE,
   block,

@@ -28,11 +28,10 @@ import {
 } from '../../../model/sites/streams.ts'
 import { RING_WEIGHT_MAX } from '../../../pools/feature.ts'
 import { addressList } from '../access.ts'
-import { STREAM_ZONE } from '../backend-zone.ts'
 import { includeSnippet } from '../context.ts'
 import { listen } from '../listeners.ts'
 import { CIPHERS, tlsVersions } from '../tls.ts'
-import { balancedLines, serverLines } from '../upstreams.ts'
+import { balancedLines, STREAM_ZONE, serverLines } from '../upstreams.ts'
 import { ATTEMPTS_MAX, NO_BACKEND, upstreamNameOf } from './stream-block.ts'
 import { ownClientLimit, streamLimits } from './stream-limits.ts'
 
