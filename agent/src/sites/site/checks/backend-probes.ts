@@ -5,7 +5,7 @@
 
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
-import { isIP } from 'node:net'
+import { createConnection, isIP } from 'node:net'
 import { connect, createSecureContext, type SecureContext } from 'node:tls'
 import { codeOf } from '../../../lib/os/files.ts'
 import { parseHostPort } from '../../../lib/os/sockets.ts'
@@ -257,7 +257,7 @@ export const GRPC_CHECK: SlowSiteCheck = {
 async function greetsWithHttp2(backend: string): Promise<boolean> {
   const address = parseHostPort(backend)
   if (address === null) return false
-  const socket = connect(address).on('error', () => {})
+  const socket = createConnection(address).on('error', () => {})
   try {
     await once(socket, 'connect', { signal: AbortSignal.timeout(PROBE_MS_MAX) })
     const greeting = once(socket, 'data').then(([bytes]) => bytes as Buffer)
