@@ -87,4 +87,3 @@ export type TakeoverPlan = Json<typeof takeoverPlan>
 
 /** The field `takeover` of `/status`. */
 export const takeoverStatus = z.object({ problems: z.array(featureProblem) })
-export type TakeoverStatus = Json<typeof takeoverStatus>
