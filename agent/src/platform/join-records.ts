@@ -12,7 +12,7 @@ export type JoinRole = (typeof JOIN_ROLES)[number]
 
 export interface JoinRecord {
   readonly role: JoinRole
-  /** null: any number. Edges are counted elsewhere where the engine allows it: see `edge-admission.ts` */
+  /** null: any number. Edges are counted elsewhere where the engine allows it: see `cluster/join/admission.ts` */
   readonly usesLeft: number | null
   /** Unix ms */
   readonly expires: number

@@ -5,7 +5,7 @@
  *     pool:shop   ban:fail2ban.*   limit:api-*    a final * stands for any rest
  *     site:shop.example   cert:*.shop.example     host names; *.NAME stands for all names below NAME
  *
- * `changes/plan/rights.ts` says which scopes a rule needs, and `sites/certificates/rights.ts` a certificate.
+ * `changes/plan/rights.ts` says which scopes a rule needs, and `sites/certificates/guards.ts` a certificate.
  */
 
 export const HOST_SCOPES: readonly string[] = ['site', 'cert']

@@ -104,7 +104,7 @@ t.test('a slow client gets the newest result, and none once its token is revoked
   mayRead = false
   await streams.push([{ requests: [1], body: '4\n' }])
   readNext()
-  await until('the stream has ended', () => !streams.hasWatchers)
+  await until('the stream has ended', () => streams.watchers === 0)
   t.strictSame(events, ['id: 7\ndata: 0\n\n', 'id: 7\ndata: 3\n\n'])
 })
 
@@ -119,7 +119,7 @@ t.test('watchers are limited, and visitors leave a part to others', async t => {
     t.hasStrict(watch(streams, -1, { site }), { status: 429, code: 'TOO_MANY_WATCHES' })
   }
   for (const stream of open) stream.destroy()
-  await until('all are gone', () => !streams.hasWatchers)
+  await until('all are gone', () => streams.watchers === 0)
   t.ok(watch(streams, 0).stream.destroy())
 })
 

@@ -10,10 +10,10 @@ import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
 import { VERSION } from '../../src/lib/os/package-files.ts'
 import { fromPage } from '../docs/page-commands.ts'
 import {
-  MARKS_MODULE,
+  MARKS_SOURCE,
   marksSites,
   RestartVisitors,
-  TALLY_MODULE,
+  TALLY_SOURCE,
 } from '../machines/restart-visitors.ts'
 import { temporaryDirectory } from '../whole-cluster/harness.ts'
 import { buildPackage } from './build.ts'
@@ -48,7 +48,7 @@ async function setUp(hosts: Three, file: string): Promise<void> {
   for (const host of hosts)
     await host.run(`mkdir -p /srv/www; echo home >/srv/www/index.html
       raft-nginx host refresh --allow-machines=without-sandbox`)
-  for (const code of [MARKS_MODULE, TALLY_MODULE])
+  for (const code of [MARKS_SOURCE, TALLY_SOURCE])
     await first.run(`cat >module.js <<'END'\n${code}END\nraft-nginx machine deploy module.js`)
   for (const site of marksSites('/srv/www'))
     await first.run(`raft-nginx site set ${site} --wait 120`)

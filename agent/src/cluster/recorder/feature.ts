@@ -74,7 +74,7 @@ export function recorderFeature(reportSchema: z.ZodType) {
   return {
     routes: [reportRoute(reportSchema)],
     start({ config, node, version, siteManager, roster }, needs): Recorder {
-      const parts = { node, version, fleet: siteManager, roster, listed: config.nodes }
+      const parts = { node, version, siteManager, roster, listed: config.nodes }
       const recorder = new Recorder({ ...needs, ...parts })
       const directories = { data: config.raftDir, log: config.log.dir }
       recorder.start(fileBesideSocket(config, 'hour'), directories)

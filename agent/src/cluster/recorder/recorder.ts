@@ -40,7 +40,7 @@ export interface RecorderOptions {
   /** The part of the agent that provides memory reads, or null if they are off. */
   readonly edgeCache: { status(): { readonly state: string; readonly index: number | null } } | null
   readonly roster: { readonly size: number }
-  readonly fleet: Pick<SiteManager, 'state' | 'facts'>
+  readonly siteManager: Pick<SiteManager, 'state' | 'facts'>
   /** The problems that the store's features report. An entry is missing if its feature is off. */
   problems?(): ProblemsByFeature
 }
@@ -148,7 +148,7 @@ export class Recorder {
   }
 
   get siteManagerState(): SiteManagerState {
-    return this.#options.fleet.state()
+    return this.#options.siteManager.state()
   }
 
   tree(): object {
@@ -219,7 +219,7 @@ export class Recorder {
   #observeSiteManager(now: number): Pick<NodeAlertFacts, 'fleet' | 'siteManagerFailedMinutes'> {
     const fleet = this.siteManagerState
     // The last part of a site manager that is away may no longer be true.
-    const facts = fleet.state === 'running' ? this.#options.fleet.facts() : null
+    const facts = fleet.state === 'running' ? this.#options.siteManager.facts() : null
     this.#siteManagerPart = facts?.part ?? NO_SITE_MANAGER_PART
 
     const { restarts } = fleet

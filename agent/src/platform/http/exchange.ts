@@ -79,7 +79,7 @@ export interface Api {
   readonly acl: Tokens
   /** Whether this agent forwards the writes of its nginx to the leader. Otherwise nginx does so itself. */
   readonly forwardsWrites: boolean
-  /** See `edge-requests.ts`. */
+  /** See `server/http/admission.ts`. */
   readonly isEdge: boolean
   /** The edges that hold the cluster below this feature level. */
   readonly edgesBelow: (level: number) => readonly string[]

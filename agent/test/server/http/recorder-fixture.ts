@@ -19,7 +19,7 @@ export function recorderOf(
 ): { recorder: Recorder; store: Store['store'] } {
   const part = ownPartOf(sources)
   const facts = () => ({ hasCompanion: false, cgiSockets: [], part: part() })
-  const recorder = new Recorder({ ...options, fleet: { state, facts } })
+  const recorder = new Recorder({ ...options, siteManager: { state, facts } })
   const offers = {
     ownReport: (after: number) => recorder.report(after),
     absences: () => recorder.absences,
