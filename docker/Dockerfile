@@ -1,7 +1,7 @@
 # One image with all parts of a node: the nginx gateway, its agent, the relay and the compiler.
 #   docker build -f docker/Dockerfile -t raft-nginx:2.0.0 .
 
-# Another Debian-based image works if its packages include Node 20 or later and, for edge reads, njs 0.8 or later.
+# Another Debian-based image works if its packages include Node 20 or later and, for memory reads, njs 0.8 or later.
 ARG BASE=debian:trixie-slim
 FROM $BASE AS build
 RUN apt-get update \

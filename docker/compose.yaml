@@ -7,7 +7,7 @@ name: raft-nginx
 # the nodes run on several hosts, use certificates or copy a secret file to each host instead.
 x-secret: &secret RAFT_NGINX_PEER_SECRET_FILE=/var/lib/raft-nginx/secret/peers
 x-make: &make RAFT_NGINX_MAKE_PEER_SECRET=yes
-# The nodes run the modules of "raft-nginx machine deploy", without a sandbox. false refuses them.
+# The nodes run the state machines of "raft-nginx machine deploy", without a sandbox. false refuses them.
 x-machines: &machines RAFT_NGINX_ALLOW_MACHINES=true
 # Until "raft-nginx acl bootstrap", clients need no token. Remove this before you publish the store on another address.
 x-anonymous: &anonymous RAFT_NGINX_ANONYMOUS_ACCESS=true

@@ -2,7 +2,7 @@
  * Renews the certificates of members, and gives the key of the cluster's CA to new voters. Every
  * voter has that key. Together with `reception.ts`, this is how a host joins, gets its certificate and keeps it valid.
  * The functions here refuse by throwing `JoinRefused`.
- * agent/docs/internals/decisions/0007-enrolment.md gives the reasons.
+ * agent/docs/internals/decisions/0007-joining.md gives the reasons.
  *
  *     new host                                                                   any voter
  *     raft-nginx join    ── public key, names, address; proof of the token ─►    reception.ts: adds a learner
