@@ -1,6 +1,6 @@
 /**
  * Rearranges a host's nginx as the packages of nginx.org have it, by github.com/nginx/pkg-oss. The binary stays Debian's,
- * so its temporary files stay in /var/lib/nginx, and it finds `machines/` through /usr/share/nginx.
+ * so its temporary files stay in /var/lib/nginx, and it finds `modules/` through /usr/share/nginx.
  */
 
 import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'

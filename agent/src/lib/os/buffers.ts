@@ -1,4 +1,4 @@
-/** Byte arrays and texts as Node's `Buffer`, which `pure/` cannot use: it compiles without Node's types. */
+/** Byte arrays and texts as Node's `Buffer`, which `lib/pure/` cannot use: it compiles without Node's types. */
 
 /** The same memory as a `Buffer`; nothing is copied. */
 export function bufferOf(bytes: Uint8Array): Buffer {
