@@ -151,12 +151,15 @@ t.test('a site that has used up its share is told the option that helps', async 
     const site = { isStream: true, pools: ['a'], settings }
     const pool = { servers: [{ address: '10.0.0.8:1' }], sites: ['a.example'] }
     const backends = [{ address: '10.0.0.8:1', total: 344, most: 344 }]
-    const [suspicion] = capacitySuspicions({
-      catalog: { sites: new Map([['a.example', site]]), pools: new Map([['a', pool]]) },
-      usage: { sockets: 0, descriptors: 0, abandoned: 0, backends },
-      second: 0,
-      unanswered: { of: () => ({ answeredAt: 0 }) },
-    } as never, siteBudget(SMALL_HOST, [{ pool: 'a' }]))
+    const [suspicion] = capacitySuspicions(
+      {
+        catalog: { sites: new Map([['a.example', site]]), pools: new Map([['a', pool]]) },
+        usage: { sockets: 0, descriptors: 0, abandoned: 0, backends },
+        second: 0,
+        unanswered: { of: () => ({ answeredAt: 0 }) },
+      } as never,
+      siteBudget(SMALL_HOST, [{ pool: 'a' }]),
+    )
     return suspicion?.fault && suspicion.remedy
   }
   t.match(remedyOf({ udp: 1 }), '--udp-responses 0')
