@@ -29,7 +29,7 @@ const PROBLEMS: Readonly<Record<string, string>> = {
   ValueExpected: 'expected a value',
   ColonExpected: 'expected :',
   CommaExpected: 'expected a comma',
-  CloseBraceExpected: 'expected , or }',
+  CloseBraceExpected: 'the text ends before the closing }',
   CloseBracketExpected: 'expected , or ]',
   EndOfFileExpected: 'text after the end of the JSON',
   UnexpectedEndOfNumber: 'this number is incomplete',

@@ -102,7 +102,7 @@ t.test('members are read from a list and from the agent’s configuration', asyn
   writeFileSync(file, JSON.stringify({ nodes, edge: { socket: 'e' } }))
   t.equal(readMemberFile(file).edgeSocket, path.join(folder, 'e'))
   const wrong = {
-    '{': /list.json:1:2: expected a key/,
+    '{': /list.json:1:2: the text ends before the closing }/,
     '{}': /"nodes" must be a list/,
     '[{}]': /nodes\[0\].id must be/,
   }

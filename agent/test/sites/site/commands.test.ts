@@ -141,7 +141,7 @@ longTest('the equal command leads from any site to any other', async t => {
   }
   let before: SiteSpec | null = null
   for (const spec of [FULL, changed, FULL, small, FULL]) {
-    const { code, stderr } = await cli(commandWords('full.example', spec, before))
+    const { code, stderr } = await cli([...commandWords('full.example', spec, before), '--force'])
     t.equal(code, STORED, stderr)
     const sorted = ({ paths, ...rest }: SiteSpec) => ({
       ...rest,
