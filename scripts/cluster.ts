@@ -46,7 +46,7 @@ usage: cluster up [options]         start everything that does not run, and wait
        cluster start NODE           start the agent and wait until it is ready
        cluster pause | resume NODE  send SIGSTOP or SIGCONT to the agent
        cluster wipe NODE            stop the agent and delete its data
-       cluster add NODE [--replica] add a new node and wait until it votes; a read replica never votes
+       cluster add NODE [--replica] add a new node and wait until it votes; a replica never votes
        cluster add-edge NODE [--label NAME=VALUE]... [--feeds] [--no-nginx]
                                     add an edge and wait until it has the data; with --feeds it may feed others
        cluster remove NODE          remove a node or an edge from the cluster and stop its processes; its data stays
@@ -104,7 +104,7 @@ const NODE_COMMANDS: Readonly<Record<string, Command>> = {
   add: async (place, id, values) => {
     const edge = values.replica ?? false
     const next = await add(place, id, { edge })
-    return `${id} has joined${edge ? ' as a read replica' : ' and votes'}\n${statusText(await viewCluster(next))}`
+    return `${id} has joined${edge ? ' as a replica' : ' and votes'}\n${statusText(await viewCluster(next))}`
   },
   'add-edge': async (place, id, { label = [], feeds = false, 'no-nginx': noNginx }) => {
     const nginx = place.shape.nginx && !noNginx

@@ -56,7 +56,7 @@ usage: scripts/bench [options]
   --rate N              send N requests per second, whether or not earlier ones are answered
                         (default: each client sends its next request after the last response)
   --nodes N             voters of raft-nginx and etcd (default 3)
-  --learners N          additional read replicas of raft-nginx (default 0)
+  --learners N          additional replicas of raft-nginx (default 0)
   --value-bytes N       size of the values (default 100)
   --keys N              number of different keys that a load uses (default 10000)
   --stored N            write this many keys first; those of a load lie evenly among them (default 0, --headline 1000000)

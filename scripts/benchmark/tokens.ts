@@ -44,7 +44,7 @@ export async function requireToken(nodes: readonly NodePlace[]): Promise<() => P
   }
 }
 
-/** For a read replica or an edge that has joined the cluster of `member` later. */
+/** For a replica or an edge that has joined the cluster of `member` later. */
 export function shareToken(member: NodePlace, joined: NodePlace): void {
   const secret = secrets.get(member.httpPort)
   if (secret !== undefined) secrets.set(joined.httpPort, secret).set(joined.gatewayPort, secret)

@@ -59,7 +59,7 @@ interface EdgeShape {
   readonly feeds: boolean
 }
 
-/** `edge`: a read replica, which never votes. */
+/** `edge`: a replica, which never votes. */
 export interface Joined {
   readonly number: number
   readonly edge: boolean
@@ -196,7 +196,7 @@ export function votersFile({ directory }: NodePlace): string {
   return join(directory, 'voters.json')
 }
 
-/** All nodes except read replicas. */
+/** All nodes except replicas. */
 export function votersOf({ nodes }: Place): readonly NodePlace[] {
   return nodes.filter(node => node.entry !== 'edge')
 }
@@ -243,7 +243,7 @@ export function agentUrl({ host, httpPort }: NodePlace): string {
 }
 
 /**
- * Addresses of all members that this node must know. Other nodes' read replicas are left out: they
+ * Addresses of all members that this node must know. Other nodes' replicas are left out: they
  * never lead, so nothing is forwarded to them.
  */
 export function memberList({ nodes, shape }: Place, node: NodePlace) {

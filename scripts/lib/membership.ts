@@ -43,7 +43,7 @@ export interface AddOptions {
 }
 
 /**
- * Starts a node, lets it join, and waits until it votes or, as a read replica, receives the log. The
+ * Starts a node, lets it join, and waits until it votes or, as a replica, receives the log. The
  * other gateways are rendered again, so that they know the new node.
  * @returns the cluster with the new node
  * @throws Error with the reason; the processes that were started are stopped then

@@ -134,7 +134,7 @@ export type MembershipChange = ChangeOfMembers & {
 }
 
 type ChangeOfMembers =
-  /** Adds a learner, or a read replica. No change if the node is a member already. */
+  /** Adds a learner, or a replica. No change if the node is a member already. */
   | {
       readonly kind: 'add'
       readonly id: NodeId
@@ -357,7 +357,7 @@ function planLeaveJoint(configuration: Configuration): ChangePlan {
  */
 function refusalToVote(member: Member | null, id: NodeId): ChangePlan | null {
   if (member === null) return refused(`${id} is not a member`)
-  if (member.role === 'edge') return refused(`${id} is a read replica: it never votes`)
+  if (member.role === 'edge') return refused(`${id} is a replica: it never votes`)
   if (member.role === 'leaving') return refused(`${id} is being removed from the voters`)
   if (member.role === 'learner' && member.incarnation === '') {
     return refused(`${id} has not connected yet: check that its agent runs`)

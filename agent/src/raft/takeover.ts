@@ -3,7 +3,7 @@
  * guarantees end here: entries that only the others had committed are gone.
  *
  * The node commits its whole log and one more configuration, in one write. So after a crash it has done all or nothing, and
- * read replicas follow as after any election.
+ * replicas follow as after any election.
  */
 import { assert } from '../lib/pure/assert.ts'
 import { decodeConfiguration } from './codec.ts'

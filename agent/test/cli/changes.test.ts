@@ -264,7 +264,7 @@ t.test('changes of tokens and members leave stdout to their data', async t => {
   t.match(await cli(`acl remove ${accessor}`), { code: 0, stdout: 'unchanged: there is no token' })
   t.match(await cli('members add far 127.0.0.1:9 --replica'), {
     stdout: /^far +edge/m,
-    stderr: 'added far (127.0.0.1:9) as a read replica\n',
+    stderr: 'added far (127.0.0.1:9) as a replica\n',
   })
   t.match(await cli('add far 127.0.0.1:9 --replica'), { stderr: /^unchanged: far is a member/ })
   for (const add of ['add', 'members add'])

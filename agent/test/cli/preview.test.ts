@@ -101,7 +101,7 @@ const WITH_AGENT: Cases = {
   'proxy set': ['10.0.0.2', 'would change proxy trusted: from 10.0.0.1 → 10.0.0.2'],
   'proxy remove': ['', 'would remove proxy trusted'],
   'limit remove': ['login', 'would remove limit login'],
-  'members add': ['far 127.0.0.1:9 --replica', 'would add far (127.0.0.1:9) as a read replica'],
+  'members add': ['far 127.0.0.1:9 --replica', 'would add far (127.0.0.1:9) as a replica'],
   add: ['node1 127.0.0.1:9', 'would add node1 (127.0.0.1:9) as a member that votes'],
   'backups set': [
     '@/backups --every 1h',

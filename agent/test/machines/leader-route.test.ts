@@ -44,7 +44,7 @@ t.test("only a voter may send a route's commands, or say that a route has ended"
     ['a voter with a certificate', secured, withCertificate('voter'), admitted],
     ['a member with the shared secret', secured, withSecret, admitted],
     ['an agent without credentials', open, () => {}, admitted],
-    ['a read replica', secured, withCertificate('replica'), refused],
+    ['a replica', secured, withCertificate('replica'), refused],
     ['an edge', secured, asEdge, refused],
     ['an edge of a cluster without credentials', open, asEdge, refused],
   ]) {

@@ -96,9 +96,9 @@ t.test('at an edge, where a late command is a problem', async t => {
   )
 })
 
-longTest('at a read replica', t => checkCases(t, siteAt(replica, true), newRun))
+longTest('at a replica', t => checkCases(t, siteAt(replica, true), newRun))
 
-t.test("a read replica cannot send a route's commands to the leader", async t => {
+t.test("a replica cannot send a route's commands to the leader", async t => {
   const run = newRun()
   const { head, list } = sentCommand(run.headers)
   const sendAs = (node: NodePlace, line: object) => {

@@ -174,7 +174,7 @@ longTest('through the relay', t =>
   }),
 )
 
-longTest('at a read replica', async t => {
+longTest('at a replica', async t => {
   const replica = await cluster.add('node4', { edge: true, settings: CALM })
   const hasSite = async () =>
     (await upload(replica, Buffer.alloc(1)).catch(() => null))?.status === 201

@@ -5,7 +5,7 @@
  * Tries every cell of the table "What an attacker gets" in security.md, on three hosts with the Debian package, systemd and
  * real users: after a plain `init`. Needs root.
  *
- * gw1 is a voter that follows, gw2 a read replica, gw3 the leader. Before that, gw3 is a replica and a voter that are removed.
+ * gw1 is a voter that follows, gw2 a replica, gw3 the leader. Before that, gw3 is a replica and a voter that are removed.
  * The edges run in the test's own process.
  */
 import { createHash, createPrivateKey, randomUUID } from 'node:crypto'

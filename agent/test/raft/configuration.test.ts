@@ -107,7 +107,7 @@ t.test('promote: only a learner that has connected becomes a voter', async t => 
   )
   t.equal(plan(all, { kind: 'promote', id: id('d') }), 'a d e. f+')
   t.equal(plan(all, { kind: 'promote', id: id('a') }), 'same')
-  t.equal(plan(all, { kind: 'promote', id: id('e') }), 'e is a read replica: it never votes')
+  t.equal(plan(all, { kind: 'promote', id: id('e') }), 'e is a replica: it never votes')
   t.equal(
     plan(all, { kind: 'promote', id: id('f') }),
     'f has not connected yet: check that its agent runs',

@@ -33,7 +33,7 @@ export const BREAKS: readonly Break[] = [
   },
   {
     change: /^add node2 \S+ --edge: vanished$/,
-    reason: '`--edge` always means an edge. A read replica is `--replica`.',
+    reason: '`--edge` always means an edge. A replica is `--replica`.',
   },
   {
     change:

@@ -41,7 +41,7 @@ const TO_FOLLOWER: readonly Target[] = ['gateway-follower', 'edge', 'edge-pipeli
 const WIRE_PORTS = 100
 
 export interface AgentsOptions extends ClusterOptions {
-  /** read replicas without nginx, which join after the voters */
+  /** replicas without nginx, which join after the voters */
   readonly learners?: number
   /** between any two voters; default: no delay. It replaces `settings`. */
   readonly roundTripMs?: number | undefined
@@ -79,7 +79,7 @@ export class AgentCluster implements Cluster {
     return this.#place.nodes
   }
 
-  /** Starts a read replica, without waiting for it. */
+  /** Starts a replica, without waiting for it. */
   async addLearner(): Promise<Member> {
     const before = this.#place
     const { directory, shape, nodes } = before

@@ -64,7 +64,7 @@ export function addJoinCommands(program: Command): void {
   const joinCommand = program
     .command('join')
     .description(
-      'make this host a voter, read replica or edge of a cluster; --token is the one that "init" or "join-token" prints',
+      'make this host a voter, replica or edge of a cluster; --token is the one that "init" or "join-token" prints',
     )
     .argument('<member>', 'HOST[:PORT] of any voter', parseAddress)
     .option(
@@ -74,7 +74,7 @@ export function addJoinCommands(program: Command): void {
     )
     .option(
       '--replica',
-      "a read replica: it receives all data and serves reads, but never votes (default with a replica's token)",
+      "a replica: it receives all data and serves reads, but never votes (default with a replica's token)",
     )
     .option(
       '--edge',

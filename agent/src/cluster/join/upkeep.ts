@@ -69,7 +69,7 @@ export function startUpkeep(options: UpkeepOptions): Cancel[] {
   return [
     repeat(options, renewIfDue, 'the certificate of this node is not renewed yet'),
     repeat(options, fetchCaKey, 'this node cannot issue certificates yet'),
-    repeat(options, dropCaKey, 'this read replica still has the key of the CA'),
+    repeat(options, dropCaKey, 'this replica still has the key of the CA'),
     repeat(options, saveMembers, 'the addresses of the members are not saved yet'),
   ]
 }
@@ -167,7 +167,7 @@ async function dropCaKey(options: UpkeepOptions): Promise<void> {
   await requireCurrentMembers(options)
   if (ownRole(options) !== 'replica') return
   await rm(files.caKey, { force: true })
-  log.info({}, 'deleted the key of the CA: this node is a read replica')
+  log.info({}, 'deleted the key of the CA: this node is a replica')
 }
 
 /**

@@ -47,10 +47,10 @@ function addMemberChanges(parent: Command, group?: string): void {
   )
     .argument('<id>', 'node_id in the configuration of the new node')
     .argument('<host:port>', 'raft_bind in the configuration of the new node')
-    .option('--replica', 'a read replica: it receives all data and serves reads, but never votes')
+    .option('--replica', 'a replica: it receives all data and serves reads, but never votes')
     .refusesOption(
       '--edge',
-      'use --replica for a read replica. An edge joins with a token from "join-token --edge"',
+      'use --replica for a replica. An edge joins with a token from "join-token --edge"',
     )
     .examples(
       'raft-nginx members add node3 10.0.0.4:8186',
@@ -119,7 +119,7 @@ async function add(
 
   // `stateBefore` returns undefined if the members cannot be read, and the write then goes ahead.
   const before = (await stateBefore(context, fetchMembers))?.members ?? []
-  const role = replica ? 'as a read replica' : 'as a member that votes once it has all data'
+  const role = replica ? 'as a replica' : 'as a member that votes once it has all data'
   const summary = before.some(member => member.id === id)
     ? [`unchanged: ${id} is a member already`]
     : [`${did(context, 'add')} ${id} (${addr}) ${role}`]

@@ -47,7 +47,7 @@ export function selfJoinProblem(
   if (returnRight === undefined)
     return doubtAboutNewcomer(proof, state.lines) ?? 'a node cannot join by itself'
   return wantedRole === 'voter' && returnRight.role === 'replica'
-    ? `${proof.node} is a read replica, and cannot make itself a voter`
+    ? `${proof.node} is a replica, and cannot make itself a voter`
     : null
 }
 

@@ -46,7 +46,7 @@ export const PACKAGE_ROOT: string = join(
   RUNS_FROM_SOURCE ? '../../../../..' : '../../../..',
 )
 
-/** The SQLite extension that ends a module's statement at the time limit. A build without a C compiler lacks it. */
+/** The SQLite extension that ends a state machine's statement at the time limit. A build without a C compiler lacks it. */
 export const INTERRUPT_EXTENSION: string = join(
   PACKAGE_ROOT,
   `agent/dist/interrupt-${process.arch}.so`,

@@ -1,6 +1,6 @@
 /**
  * Evaluates the user's bundle. Each instance has its own evaluation, so that nothing of a failed command stays in a variable
- * of the module, whatever its `restore` forgets.
+ * of the bundle, whatever its `restore` forgets.
  */
 
 import { createRequire, isBuiltin } from 'node:module'

@@ -435,7 +435,7 @@ function checkWithoutTokens(
   // Anybody can send `X-Raft-Hop`. Only the gateways of agents that do not authenticate each other need to use this port.
   const isFromNginx =
     socket.remoteAddress === undefined || (!peers.authenticates && cameThroughGateway(incoming))
-  // An edge or a read replica has made this check before it passed the request on.
+  // An edge or a replica has made this check before it passed the request on.
   const isFromNode = peers.edgeOf(socket) !== null || peers.hostOf(socket)?.role === 'replica'
   const isAllowed = isFromNginx || caller.standing === 'operator' || isFromNode
   return isAllowed || mayWriteAllKeys(api.acl.rightsWithoutToken('client'))

@@ -34,7 +34,7 @@ export interface MemberFile {
 
 const CHECK_MS = 250
 const RETRY_MS = 60_000
-/** The relay asks all of them, and a cluster may have hundreds of read replicas. Voters come first. */
+/** The relay asks all of them, and a cluster may have hundreds of replicas. Voters come first. */
 const MEMBERS_MAX = 16
 
 /** Writes the file whenever the members have changed. */

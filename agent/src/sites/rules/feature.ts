@@ -40,7 +40,7 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
       // can refuse rules that would not fit.
       const zones = new ZoneSizes({
         id: config.nodeId,
-        // Read replicas (role `edge`) are left out. Otherwise a single replica with very little
+        // Replicas (role `edge`) are left out. Otherwise a single replica with very little
         // shared memory would make the leader refuse every rule.
         peers: () =>
           node

@@ -25,7 +25,7 @@ interface Announcement {
  *     every member ── notice: "I read level 1" ──▶ leader ── configuration with level 1 ──▶ log
  *
  * Members announce their level each second while the configuration has a lower one. The leader raises
- * it when all members, learners and read replicas too, have announced a higher one in the last seconds. A
+ * it when all members, learners and replicas too, have announced a higher one in the last seconds. A
  * member that is down holds it back. What must never happen: n1 and n2 run a new release, n3 still the
  * old one. The leader n1 writes an entry that n3 cannot read, and n3 stops, or differs from then on.
  * Edges hold the level back likewise: see `NodeOptions.edgeLevel`.

@@ -223,7 +223,7 @@ export class Membership {
     }
   }
 
-  /** For notices of voters: a read replica could name itself as one, or lead connections through its host. */
+  /** For notices of voters: a replica could name itself as one, or lead connections through its host. */
   onNotice(from: NodeId, notice: Uint8Array): void {
     if (notice[0] === NOTICE.voterKeys) {
       const vouched = decodeOrNull(decodeVoterKeys, notice)

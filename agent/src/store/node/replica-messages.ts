@@ -8,7 +8,7 @@ interface Receiver {
 }
 
 /**
- * The messages that a read replica may send. The Raft core believes every message: a higher term deposes the leader, and
+ * The messages that a replica may send. The Raft core believes every message: a higher term deposes the leader, and
  * an acknowledgement of an entry that does not exist stops the node. A real higher term is known to voters too.
  */
 export function replicaMessages(messages: readonly Message[], own: Receiver): readonly Message[] {

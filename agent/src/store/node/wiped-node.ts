@@ -33,7 +33,7 @@ export class WipedNodeGuard {
 
   /** `peer` has refused this node for its incarnation. */
   onRefused(peer: NodeId): void {
-    // A node with committed entries has joined, and the peer lags. A read replica could take every new voter's vote away.
+    // A node with committed entries has joined, and the peer lags. A replica could take every new voter's vote away.
     if (this.#isMarked || this.#core.state().commit > 0 || this.#membership.isReplica(peer)) return
     try {
       this.#options.wipedMark?.set()

@@ -252,7 +252,7 @@ export class InboundConnections {
     const isReplica = this.#context.connector.trust?.isReplica(connection.socket) ?? false
     if (messages.length > 0) this.#handler.onMessages(messages, isReplica)
     for (const notice of notices) this.#handler.onNotice(peer, notice, isReplica)
-    if (chunk !== null && isReplica) this.#close(connection, 'a read replica sends no snapshots')
+    if (chunk !== null && isReplica) this.#close(connection, 'a replica sends no snapshots')
     else if (chunk !== null) this.#answerChunk(connection, peer, chunk)
     if (renew) this.#expectReplacement(connection)
   }

@@ -27,7 +27,7 @@ export interface TransportMember {
   readonly raftBind: string
   /** Incarnation in the cluster's configuration. Empty if none is recorded: the first node with this id is then accepted. */
   readonly incarnation: string
-  /** Default: not a read replica. */
+  /** Default: not a replica. */
   readonly role?: MemberRole
 }
 

@@ -1,4 +1,4 @@
-/** Tokens with scopes where they are used: fail2ban and CrowdSec on a read replica, and a pipeline over TLS. */
+/** Tokens with scopes where they are used: fail2ban and CrowdSec on a replica, and a pipeline over TLS. */
 import { execFile } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

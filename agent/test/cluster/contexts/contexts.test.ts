@@ -122,7 +122,7 @@ t.test('only a voter of the cluster gets the token', async t => {
   })
 })
 
-t.test('an agent that asks a read replica keeps the token of its caller', async t => {
+t.test('an agent that asks a replica keeps the token of its caller', async t => {
   const question = { path: '/status', token: 's', timeoutMs: 9000, parse: (json: unknown) => json }
   const echo: SendToAgent = async (_to, { headers }) => ({
     status: 200,

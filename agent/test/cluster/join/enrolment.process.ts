@@ -224,7 +224,7 @@ t.test('without the first host, a host joins and certificates are renewed', asyn
   const made = await run(['join-token', '--replica', '--json', '--config', second.places.config])
   const args = ['--token', JSON.parse(made.stdout).token, '--node', 'replica']
   const joinAs = (...more: string[]) => replica.setUp('join', third.address, ...args, ...more)
-  t.match(await joinAs('--edge'), { code: 2, stderr: /For a read replica, use --replica/ })
+  t.match(await joinAs('--edge'), { code: 2, stderr: /For a replica, use --replica/ })
   t.match(await joinAs('--replica', '--label', 'region=us'), { code: 0 })
   const { stdout: labels } = await third.ask('gateway', 'list', '--token', admin)
   t.match(labels, 'region=us', 'before its agent starts')
@@ -236,7 +236,7 @@ t.test('without the first host, a host joins and certificates are renewed', asyn
   }
 })
 
-t.test('the key of the CA goes to no read replica, and not over plain HTTP', async t => {
+t.test('the key of the CA goes to no replica, and not over plain HTTP', async t => {
   const request = (host: EnrolledHost, send: SendToAgent | null) => {
     const { incarnation } = JSON.parse(
       readFileSync(join(host.places.data, 'identity.json'), 'utf8'),

@@ -113,7 +113,7 @@ t.test('one of three voters', async t => {
   await shows(gw1, /^(?!.*gone back).*3 voters, 3 ready/s)
 })
 
-longTest('a read replica', async t => {
+longTest('a replica', async t => {
   const hosts = await installed(t, 2, '--replica')
   const [gw1, gw2] = hosts
   await putBack(gw2, gw1)

@@ -100,7 +100,7 @@ t.test('only a declaration of its own voter about its own data fences a node', a
   t.ok(await isFencedBy('b', 'a'))
   t.notOk(await isFencedBy('b', 'a', other), 'signed with another key')
   t.notOk(await isFencedBy('b', 'earlier'), 'about the data before a rejoin')
-  t.notOk(await isFencedBy('r', 'a'), 'of a read replica')
+  t.notOk(await isFencedBy('r', 'a'), 'of a replica')
   t.notOk(await isFencedBy('gone', 'a'), 'of a removed voter')
 })
 

@@ -1,4 +1,4 @@
-/** A real cluster that runs machine.ts: three voters, a read replica and an edge, each with nginx and a site. */
+/** A real cluster that runs machine.ts: three voters, a replica and an edge, each with nginx and a site. */
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { agentPid, agentStatus } from '../../../../scripts/lib/agent-server.ts'

@@ -13,7 +13,7 @@ function linesWhere(matches: (endpoint: Endpoint) => boolean): string[] {
   return ENDPOINTS.flatMap(({ line, endpoint }) => (matches(endpoint) ? [line] : [])).sort()
 }
 
-t.test('the writes that a read replica may make without a token', async t => {
+t.test('the writes that a replica may make without a token', async t => {
   t.strictSame(
     linesWhere(({ forReplicas }) => forReplicas),
     ['POST certificates-store-key', 'POST join'],

@@ -22,7 +22,7 @@ function started(directory: string, start: Start) {
 const REFUSALS = [
   ['a voter marks an empty node', 'b', {}, ['wiped']],
   ['uncommitted entries make no difference', 'b', { log: [1] }, ['wiped']],
-  ['a read replica is not believed', 'replica', {}, []],
+  ['a replica is not believed', 'replica', {}, []],
   ['a node with committed entries is not marked', 'b', { log: [1], commit: 1 }, []],
 ] as const
 for (const [name, peer, start, expected] of REFUSALS) {

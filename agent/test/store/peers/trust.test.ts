@@ -215,7 +215,7 @@ t.test('only a node that has left for a repair may add itself', async t => {
   t.match(selfJoinProblem(proof(x), 'voter', at()), /cannot join by itself/, 'a new certificate')
   remove(true)
   t.equal(selfJoinProblem(proof(r), 'replica', at()), null)
-  t.match(selfJoinProblem(proof(r), 'voter', at()), /read replica/)
+  t.match(selfJoinProblem(proof(r), 'voter', at()), /replica/)
   t.match(selfJoinProblem(proof(r), 'replica', at(3_600_000)), /revoked/)
   const stored = returnsIn(leader.lines).map(right => ({ ...right, until: null }))
   remove(false)

@@ -68,9 +68,7 @@ export async function join(
   if (givenOptions.feed !== undefined)
     throw usageError('--feed is for edges, and this token is not from "join-token --edge"')
   if (givenOptions.edge)
-    throw usageError(
-      '--edge needs a token from "join-token --edge". For a read replica, use --replica',
-    )
+    throw usageError('--edge needs a token from "join-token --edge". For a replica, use --replica')
   const options = { ...givenOptions, replica: givenOptions.replica || role === 'replica' }
 
   const host = hostOf(context, options)

@@ -81,7 +81,7 @@ export function addTlsCommands(program: Command): void {
     .option('--dir <directory>', 'where ca.pem and ca.key are', 'tls')
     .option('--config <file>', 'configuration of an agent, from which addresses are read')
     .option('--days <days>', 'how long the certificates are valid', parseCount, 365)
-    .option('--replica', 'for read replicas: such a certificate cannot join as a voter')
+    .option('--replica', 'for replicas: such a certificate cannot join as a voter')
     .writes(withCommandErrors(add))
     .examples('raft-nginx tls add node3 node4')
 

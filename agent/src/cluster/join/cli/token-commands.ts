@@ -65,7 +65,7 @@ export function addTokenCommands(program: Command): void {
     .command('join-token')
     .description('print a "join" command with a new token; as root, on any voter')
     .addOption(voter.conflicts(['replica', 'edge']))
-    .addOption(new Option('--replica', 'the token admits read replicas only').conflicts('edge'))
+    .addOption(new Option('--replica', 'the token admits replicas only').conflicts('edge'))
     .option('--edge', 'the token admits edges only: gateways outside Raft, which need no open port')
     .option(
       '--label <name=value>',

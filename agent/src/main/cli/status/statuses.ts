@@ -1,4 +1,4 @@
-/** What `raft-nginx status` reads: the fields of `GET /status` from both halves of an agent, and the state of the edges. */
+/** What `raft-nginx status` reads: the fields of `GET /status` from an agent and its site manager, and the state of the edges. */
 
 import type { RefusedClient } from '../../../access/operators/feature.ts'
 import type { Client } from '../../../cli/client.ts'
