@@ -120,7 +120,7 @@ export async function serve(
   const send = sendToAgent ?? sendToOperatorPort
   const gather = gatherOf({ node, send, ...settings.gather, ...settings.edges?.tree })
   const idle = async (): Promise<void> => {}
-  const edgeReads = edgeCache && {
+  const memoryReads = edgeCache && {
     status: edgeCache,
     start: idle,
     stop: idle,
@@ -166,7 +166,7 @@ export async function serve(
       configPrefix: configSync?.prefix ?? null,
     },
     ...(backup && { backup: await openBackups(backup) }),
-    ...(edgeReads && { edgeReads }),
+    ...(memoryReads && { memoryReads }),
     ...(configSync && {
       configSync: {
         tokens,
