@@ -227,7 +227,7 @@ t.test('a state machine is no operator, at any agent of its user', async t => {
     const way = fromMachine(agentUrl(node), { 'X-Raft-Passed-On': '1' })
     t.equal((await way('GET /key/a')).status, 200)
     for (const line of [bootstrap, 'GET /v1/cluster/backup', `DELETE ${MACHINES_PATH}/seats`])
-      t.match(await way(line), { status: 403, body: /module is not an operator/ }, line)
+      t.match(await way(line), { status: 403, body: /state machine is not an operator/ }, line)
     t.equal((await fromMachine(gatewayUrl(node))(bootstrap)).status, 403)
   }
   const inTrial = `throw new Error('got ' + (await fetch('${agentUrl(leader)}/v1/cluster/backup')).status)`

@@ -9,7 +9,7 @@ const skip = (process.platform !== 'linux' || process.geteuid?.() !== 0) && 'nee
 for (const [who, options, outcome] of [
   ['the same user', {}, /^hello$/],
   ['another login', { uid: 65534, gid: 65534 }, /another user of this host/],
-  ['a module', { env: { ...process.env, [MACHINE_MARK]: '1' } }, /a deployed module/],
+  ['a state machine', { env: { ...process.env, [MACHINE_MARK]: '1' } }, /a deployed state machine/],
 ] as const) {
   t.test(`without credentials, ${who} connects to the Raft port`, { skip }, async t => {
     const seen = await new Promise(resolve => {
