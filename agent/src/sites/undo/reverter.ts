@@ -14,6 +14,7 @@ import { type Refusal, refuse } from '../../platform/http/reply.ts'
 import type { Request } from '../../platform/http/route.ts'
 import { catchUp } from '../../platform/records.ts'
 import type { Change, Reverted, RollbackRequest, UndoRequest } from '../../types/changes.ts'
+import type { GuardRequest } from '../../types/rules/guards.ts'
 import { Forbidden } from '../changes/plan/rights.ts'
 import {
   CannotRevert,
@@ -130,6 +131,8 @@ export class Reverter {
     findTargets: (context: RevertContext) => Promise<RevertTargets>,
   ): Promise<Reverted> {
     const { api, target, body, head } = httpRequest
+    // An empty object asks for the guards with their default settings. Undefined checks only for losses.
+    const guards = target.query.get('guards') === 'true' ? {} : undefined
     const revertWithRetries = async (): Promise<Reverted> => {
       for (let attempt = 1; ; attempt++) {
         await catchUp(api.node)
@@ -137,7 +140,7 @@ export class Reverter {
         const restorer = new RuleRestorer(await this.#book.current(), this.#clock.clusterMs())
         const context = { history, restorer, otherKinds: this.#others.map(({ kind }) => kind) }
         try {
-          return await this.#write(httpRequest, context, await findTargets(context))
+          return await this.#write(httpRequest, context, await findTargets(context), guards)
         } catch (error) {
           if (error instanceof CannotRevert)
             throw new RevertRefused(refuse(409, 'CANNOT_UNDO', `${title}: ${error.message}`))
@@ -165,13 +168,12 @@ export class Reverter {
     httpRequest: HttpRequest,
     { history, restorer }: RevertContext,
     targets: RevertTargets,
+    guards: GuardRequest | undefined,
   ): Promise<Reverted> {
-    const { api, target } = httpRequest
+    const { api } = httpRequest
     const isPreview = isPreviewOf(httpRequest)
     const plan = await restorer.plan(targets.rules, targets.mayRestoreSecrets ? api.node : null)
     const { left, ...others } = await this.#planOtherKinds(httpRequest, targets)
-    // An empty object asks for the guards with their default settings. Undefined checks only for losses.
-    const guards = target.query.get('guards') === 'true' ? {} : undefined
     const reverts = { marks: targets.marks, ...others }
     const author = { ...authorWithChecks(httpRequest, guards, isPreview), reverts }
     const written = isPreview
