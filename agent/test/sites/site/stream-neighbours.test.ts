@@ -149,7 +149,7 @@ t.test('the leader sees loops through several gateways', async t => {
 t.test('a site that has used up its share is told the option that helps', async t => {
   const remedyOf = (settings: object): string | undefined => {
     const site = { isStream: true, pools: ['a'], settings }
-    const pool = { servers: [{ address: '10.0.0.8:1' }], sites: ['a.example'] }
+    const pool = { backends: [{ address: '10.0.0.8:1' }], sites: ['a.example'] }
     const backends = [{ address: '10.0.0.8:1', total: 344, most: 344 }]
     const [suspicion] = capacitySuspicions(
       {
