@@ -4,7 +4,7 @@
 
 import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { LAST_RELEASE } from '../../../scripts/lib/other-builds.ts'
@@ -185,7 +185,7 @@ t.test('the unit tests of a folder share a stage, and no file is lost', async t 
   const raft = grouped.find(stage => stage.name === 'agent/test/raft/*.test.ts')
   t.strictSame(
     raft?.files,
-    FILES.filter(file => file.startsWith('agent/test/raft/')),
+    FILES.filter(file => dirname(file) === 'agent/test/raft'),
   )
   const shared = filesOf(grouped.filter(stage => stage.files.length > 1))
   t.strictSame(

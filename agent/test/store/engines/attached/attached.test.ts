@@ -183,7 +183,7 @@ t.test('every checkpoint writes a small state', async t => {
   await machine.close()
 })
 
-t.test('the setting machine takes a built-in name or the path of a module', async t => {
+t.test('the setting machine takes a built-in name or the path of a file', async t => {
   const module = (t: Test, source: string) => {
     const directory = t.testdir({ 'machine.mjs': source })
     return join(directory, 'machine.mjs')
@@ -201,12 +201,12 @@ t.test('the setting machine takes a built-in name or the path of a module', asyn
   t.test('no such file', async t => {
     await t.rejects(
       createStateMachine('/nowhere/machine.js', inMemory),
-      /no module \/nowhere\/machine.js/,
+      /no file \/nowhere\/machine.js/,
     )
   })
   for (const [story, source, words] of [
-    ['a module with a syntax error', 'export const a = ]', /cannot be loaded/],
-    ['a module without createMachine', 'export const a = 1', /does not export .* createMachine/],
+    ['a file with a syntax error', 'export const a = ]', /cannot be loaded/],
+    ['a file without createMachine', 'export const a = 1', /does not export .* createMachine/],
     [
       'a state machine without a name',
       'export const createMachine = () => ({})',
