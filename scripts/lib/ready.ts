@@ -1,5 +1,6 @@
 /** Waits until started servers are ready, and explains why one is not. */
 
+import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { agentStatus } from './agent-server.ts'
 import { gatewayErrorLog, gatewayPid } from './gateway-server.ts'
@@ -107,6 +108,9 @@ async function firstNotReady(
   })
   for (const { node, part, url } of checks) {
     if (part === 'agent' && nginxOnly) continue
+    // The agent opens its socket after its port. nginx would log a request in between as a critical error.
+    if (part === 'nginx' && !merelyAlive && !existsSync(node.socket))
+      return { node, part: 'agent', reason: `${node.socket} does not exist yet` }
     const answer = await probe(url)
     if (nginxOnly && answer !== null) continue
     if (answer?.status !== 200) return { node, part, reason: reasonOf(url, answer) }
