@@ -6,12 +6,11 @@ import { timeOf } from './client.ts'
 import { command, Fleet, HOSTS_MAX } from './edges/fleet.ts'
 import { type Cost, measureSpread, type Spread } from './edges/spread.ts'
 import { visit } from './edges/visitors.ts'
-import { figure, lineBreaks, table, thousands, writeFigures } from './figures.ts'
+import { figure, lineBreaks, table, thousands } from './figures.ts'
 import { describeSetup, memoryOf, setupText } from './host.ts'
 import {
   COMMON_HELP,
   commonOptions,
-  FLAG,
   listOf,
   oneOf,
   option,
@@ -34,7 +33,6 @@ usage: scripts/bench edges [options]
   --seconds N           time of writing 10 keys a second; 350 a second take a sixth of it (default 60)
   --fast-up-to N        the most edges that get 350 writes a second (default 100)
   --only LIST           writes, the only part
-  --write-docs          write the table into agent/docs/reference/benchmarks.md
   --base-port N         first of 2,800 loopback ports (default 24000)
 ${COMMON_HELP}
 `
@@ -48,7 +46,6 @@ const OPTIONS = {
   seconds: option(whole(1, 3_600), 60),
   fastUpTo: option(whole(0, 1_000), 100),
   only: option(listOf(oneOf(['writes'], { faults: 'scripts/test --only server/edges' })), []),
-  writeDocs: FLAG,
 }
 type Options = Values<typeof OPTIONS>
 
@@ -88,9 +85,7 @@ async function measure(session: Session, options: Options): Promise<number> {
     `${setup}\n${hosts} of the edges are whole hosts; ${sites} sites; round trips of ${roundTripMs} ms`,
   )
   const { text, holds } = await measureSizes(fleet, options)
-  const figures = `${text}\n\n${method}`
-  console.log(`${figures}\n`)
-  if (options.writeDocs) writeFigures('scripts/bench edges', figures)
+  console.log(`${text}\n\n${method}\n`)
   return holds ? 0 : 1
 }
 

@@ -110,6 +110,11 @@ export function requireCommittedProduct(root = ROOT): void {
     throw new Error(`--write-docs: commit these changes and build again, or undo them\n${changes}`)
 }
 
+/** Whether the manual has a table of this command. */
+export function hasFigures(command: string): boolean {
+  return readFileSync(MANUAL_PAGE, 'utf8').includes(markerOf(command))
+}
+
 /** Replaces the table of this command in the manual, and the figures that the READMEs take from the manual. */
 export function writeFigures(command: string, report: string): void {
   const before = readFileSync(MANUAL_PAGE, 'utf8')

@@ -39,7 +39,7 @@ usage: scripts/bench footprint [options]
                           growth         time and memory of one host against the number of sites: about 8 minutes
   --sites LIST          growth: the numbers of sites, in ascending order (default 100,1000,5000)
   --seconds N           length of a load, and of an idle time (default 20)
-  --write-docs          write the tables into agent/docs/reference/benchmarks.md; not for a part of a table
+  --write-docs          write the table into agent/docs/reference/benchmarks.md; not with --only
   --base-port N         first of 400 loopback ports (default 22400)
 ${COMMON_HELP}
 `
@@ -63,37 +63,28 @@ const OPTIONS = {
 
 type Options = Values<typeof OPTIONS>
 
-interface PartReport extends Report {
-  /** if the table is that of one part */
-  readonly part?: string
-}
-
 export async function main(args: readonly string[]): Promise<number> {
   const options = readOptions(OPTIONS, args)
   const { only, sites, writeDocs } = options
-  const usual = USUAL.filter(name => only.includes(name))
-  if (writeDocs && usual.length > 0 && usual.length < USUAL.length)
-    throw new UsageError(`--write-docs needs a whole table: all of ${USUAL.join(', ')}, or none`)
+  if (writeDocs && only !== USUAL)
+    throw new UsageError('--write-docs needs a whole table: leave out --only')
   if (sites.some((count, at) => count <= (sites[at - 1] ?? 0)))
     throw new UsageError('--sites: each number must be larger than the one before')
   return inSession(options, async session => {
     const setup = setupText(describeSetup(session, requireNginx({ withMemory: true })))
     const reports = await measure(session, options)
-    console.log([...reports.map(report => report.text), lineBreaks(setup)].join('\n\n'))
-    if (writeDocs && !reports.some(report => report.hasFailed)) {
-      for (const { text, part } of reports) {
-        const command = `scripts/bench footprint${part === undefined ? '' : ` --only ${part}`}`
-        writeFigures(command, `${text}\n\n${lineBreaks(setup)}`)
-      }
-    }
+    const text = [...reports.map(report => report.text), lineBreaks(setup)].join('\n\n')
+    console.log(text)
+    if (writeDocs && !reports.some(report => report.hasFailed))
+      writeFigures('scripts/bench footprint', text)
     return reports.every(report => report.holds) ? 0 : 1
   })
 }
 
 /** A part that fails is reported, and the others are still measured. */
-async function measure(session: Session, options: Options): Promise<PartReport[]> {
+async function measure(session: Session, options: Options): Promise<Report[]> {
   const figures: Figure[] = []
-  const others: PartReport[] = []
+  const others: Report[] = []
   for (const name of USUAL.filter(each => options.only.includes(each))) {
     try {
       figures.push(...(await within(session, name, own => PARTS[name](own, options))))
@@ -102,9 +93,8 @@ async function measure(session: Session, options: Options): Promise<PartReport[]
     }
   }
   if (options.only.includes('growth')) {
-    const part = 'growth'
-    const report = within(session, part, own => measureGrowth(own, options))
-    others.push({ ...(await report.catch(error => failureOf(part, error))), part })
+    const report = within(session, 'growth', own => measureGrowth(own, options))
+    others.push(await report.catch(error => failureOf('growth', error)))
   }
   return figures.length === 0 ? others : [reportOf(figures), ...others]
 }

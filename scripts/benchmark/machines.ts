@@ -3,7 +3,7 @@
 import { resolve } from 'node:path'
 import { whyNoBuild } from '../lib/builds.ts'
 import { UsageError } from '../lib/command-line.ts'
-import { lineBreaks, writeFigures } from './figures.ts'
+import { hasFigures, lineBreaks, writeFigures } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'
 import { measureDrivers } from './machines/database/drivers.ts'
 import { measureGateways } from './machines/database/gateways.ts'
@@ -56,7 +56,7 @@ usage: scripts/bench machines [options]
   --database-mb N       large: the size of the database (default 1000)
   --megabytes LIST      state: sizes of the state (default 1,10,30)
   --times N             large, state: how often each wait is measured (default 3)
-  --write-docs          write the tables into agent/docs/reference/benchmarks.md
+  --write-docs          renew the tables that agent/docs/reference/benchmarks.md has for these parts
   --base-port N         first of 600 loopback ports (default 22400)
 ${COMMON_HELP}
 `
@@ -118,8 +118,8 @@ export function main(args: readonly string[]): Promise<number> {
       ).catch(error => ({ ...failureOf(part, error), method: '' }))
       const report = `${text}\n\n${lineBreaks(`${setup}\n${method}`)}\n`
       console.log(report)
-      if (options.writeDocs && !hasFailed)
-        writeFigures(`scripts/bench machines --only ${part}`, report)
+      const command = `scripts/bench machines --only ${part}`
+      if (options.writeDocs && !hasFailed && hasFigures(command)) writeFigures(command, report)
       allHold &&= holds
     }
     return allHold ? 0 : 1

@@ -1,11 +1,9 @@
 /** Measures bursts of writes, and writes below and above the cluster's capacity: see `USAGE`. */
 
 import { agentStatus } from '../lib/agent-server.ts'
-import { UsageError } from '../lib/command-line.ts'
 import { grouped } from '../lib/grouped.ts'
 import { until } from '../lib/until.ts'
 import { jsonAt } from './client.ts'
-import { lineBreaks, writeFigures } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'
 import type { Job } from './load/job.ts'
 import { keyAt, valueFor, writeRequest } from './load/requests.ts'
@@ -13,7 +11,6 @@ import { DEPOSIT, deployAccounts, KEYS } from './machines/database/accounts.ts'
 import {
   COMMON_HELP,
   commonOptions,
-  FLAG,
   listOf,
   oneOf,
   option,
@@ -50,7 +47,6 @@ usage: scripts/bench overload [options]
   --factor N            overload as a multiple of the capacity (default 3)
   --seconds N           duration of the overload (default 20)
   --etcd PROGRAM        etcd to use (default: the latest release, built with Go; without Go, Debian's)
-  --write-docs          write the table into agent/docs/reference/benchmarks.md
   --base-port N         first of 300 loopback ports (default 19500)
 ${COMMON_HELP}
 `
@@ -87,7 +83,6 @@ const OPTIONS = {
   factor: option(positive, 3),
   seconds: option(positive, 20),
   etcd: optional(String),
-  writeDocs: FLAG,
 }
 
 const VALUE_BYTES = 100
@@ -107,13 +102,10 @@ interface Subject {
 }
 
 export function main(args: readonly string[]): Promise<number> {
-  const given = readOptions(OPTIONS, args)
-  if (given.writeDocs && given.through !== null)
-    throw new UsageError('--write-docs needs all columns: leave out --through')
-  return inSession(given, async (session, options) => {
+  return inSession(readOptions(OPTIONS, args), async (session, options) => {
     const names: readonly string[] = options.through ?? NAMES
     const nginx = names.some(name => name !== 'agent') ? requireNginx() : null
-    const etcd = names.includes(ETCD) ? etcdOrNull(options.etcd, options.writeDocs) : null
+    const etcd = names.includes(ETCD) ? etcdOrNull(options.etcd) : null
     const setup = setupText(describeSetup(session, nginx, etcd?.version))
     console.log(setup)
     const chosen = Object.entries<Way>(WAYS).filter(([name]) => names.includes(name))
@@ -126,25 +118,20 @@ export function main(args: readonly string[]): Promise<number> {
       columns.push(...(await within(session, writeMode, measured)))
     }
     if (etcd !== null) columns.push(await measureEtcd(session, etcd.program, options))
-    show(columns, setup, options)
+    show(columns, options)
   })
 }
 
-/** @throws Error if it is missing and required */
-function etcdOrNull(given: string | null, isRequired: boolean) {
+function etcdOrNull(given: string | null) {
   const found = findEtcd(given)
   if ('program' in found) return found
-  if (isRequired) throw new Error(found.missing)
   console.log(`skipped: etcd: ${found.missing}`)
   return null
 }
 
-function show(columns: readonly Column[], setup: string, options: Values<typeof OPTIONS>): void {
-  const figures = overloadTable(columns, options)
-  console.log(`\n${figures}\n`)
+function show(columns: readonly Column[], options: Values<typeof OPTIONS>): void {
   const method = `3 nodes; the worst of ${BURSTS} bursts; ${options.seconds} s of overload; values of ${VALUE_BYTES} bytes`
-  if (options.writeDocs)
-    writeFigures('scripts/bench overload', `${figures}\n\n${lineBreaks(`${setup}\n${method}`)}`)
+  console.log(`\n${overloadTable(columns, options)}\n\n${method}\n`)
   // Earlier releases measured one way, by default the agent, and printed its figures at the top level.
   const single = columns.find(({ label }) => label === WAYS.agent.label) ?? columns[0]
   console.log(JSON.stringify({ ...single?.rates, columns }))

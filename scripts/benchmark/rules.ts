@@ -1,11 +1,10 @@
 /** Measures rules: see `USAGE`. */
 
-import { lineBreaks, writeFigures } from './figures.ts'
+import { lineBreaks } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'
 import {
   COMMON_HELP,
   commonOptions,
-  FLAG,
   listOf,
   oneOf,
   option,
@@ -30,7 +29,6 @@ usage: scripts/bench rules [options]
   --seconds N           cost, pools: measured time per repetition (default 0.5)
   --repetitions N       cost, pools: how many times that is measured (default 5)
   --gateways LIST       error: sizes of the fleets without edges (default 3,10)
-  --write-docs          write the tables into agent/docs/reference/benchmarks.md; cost and pools then measure all rows
   --base-port N         first of 100 loopback ports for each gateway, and 100 more (default 21000)
 ${COMMON_HELP}
 `
@@ -42,7 +40,6 @@ const OPTIONS = {
   seconds: option(positive, 0.5),
   repetitions: option(whole(1, 100), 5),
   gateways: option(listOf(whole(2, 16)), [3, 10]),
-  writeDocs: FLAG,
 }
 
 type Options = Values<typeof OPTIONS>
@@ -50,8 +47,8 @@ type Options = Values<typeof OPTIONS>
 const PARTS = {
   cost: (session, options) => showSites(session, options, ['pool', 'rules', 'limit']),
   pools: (session, options) => showSites(session, options, ['pool']),
-  error: (session, options) => show(session, options, 'error', measureLimitError),
-  changes: (session, options) => show(session, options, 'changes', measureChanges),
+  error: (session, options) => show(session, options, measureLimitError),
+  changes: (session, options) => show(session, options, measureChanges),
 } satisfies Record<string, (session: Session, options: Options) => Promise<void>>
 
 export function main(args: readonly string[]): Promise<number> {
@@ -64,20 +61,16 @@ export function main(args: readonly string[]): Promise<number> {
 async function show(
   session: Session,
   options: Options,
-  part: string,
   measure: (session: Session, options: Options) => Promise<string>,
 ): Promise<void> {
   const setup = setupText(describeSetup(session, requireNginx({ withMemory: true })))
-  const report = `${await measure(session, options)}\n\n${lineBreaks(setup)}\n`
-  console.log(report)
-  if (options.writeDocs) writeFigures(`scripts/bench rules --only ${part}`, report)
+  console.log(`${await measure(session, options)}\n\n${lineBreaks(setup)}\n`)
 }
 
 function showSites(
   session: Session,
-  { entries, seconds, repetitions, writeDocs }: Options,
+  { entries, seconds, repetitions }: Options,
   only: readonly RowName[],
 ): Promise<void> {
-  const rows = writeDocs ? { writeDocs } : { only }
-  return showRows(session, { entries, seconds: seconds * repetitions, ...rows })
+  return showRows(session, { entries, seconds: seconds * repetitions, only })
 }
