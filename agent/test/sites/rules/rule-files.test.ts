@@ -10,6 +10,7 @@ import {
   surroundingsOf,
 } from '../../../src/sites/compiler/operator/surroundings.ts'
 import { RuleFiles } from '../../../src/sites/compiler/rules/rule-files.ts'
+import type { Surroundings } from '../../../src/sites/model/rules/compiled.ts'
 
 function textOf(rules: Record<string, object>, surroundings = PLAIN_SURROUNDINGS): string {
   const files = new RuleFiles(RULE_KINDS)
@@ -85,4 +86,46 @@ t.test('no two kinds define the same variable', async t => {
   t.ok(names.includes('rn_v0'))
   const repeated = names.filter((name, at) => names.indexOf(name) !== at)
   t.strictSame(repeated, [])
+})
+
+t.test('a new site prints only the kinds that depend on it', async t => {
+  const printed: string[] = []
+  const counted = RULE_KINDS.map(kind => {
+    const native: typeof kind.native = input => {
+      printed.push(kind.name)
+      return kind.native?.(input) ?? {}
+    }
+    return kind.native ? { ...kind, native } : kind
+  })
+  const files = new RuleFiles(counted)
+  const rules = new Map<string, object>()
+  const printedFor = (more: Partial<Surroundings>, added: Record<string, object> = {}) => {
+    const fresh = new RuleFiles(RULE_KINDS)
+    for (const [name, rule] of Object.entries(added)) {
+      files.put(name, rule)
+      rules.set(name, rule)
+    }
+    for (const [name, rule] of rules) fresh.put(name, rule)
+    const surroundings = { ...PLAIN_SURROUNDINGS, ...more }
+    const request = { index: 1, agentSocket: null, surroundings }
+    // The order of a table's rows depends on the order of the changes.
+    const linesOf = (each: RuleFiles) =>
+      [...each.render(request).files].map(([name, text]) => [name, text.split('\n').sort()])
+    t.strictSame(linesOf(files), linesOf(fresh), 'the same as without a history')
+    return printed.splice(0)
+  }
+  printedFor({}, { 'deny/192.0.2.1': {}, 'redirect//old': { to: '/new' } })
+  const poolUses = [{ pool: 'a', isProxy: true, isGrpc: true, tls: '' }]
+  t.strictSame(printedFor({ poolsOfPlainSites: ['a'] }, { 'pool/a': poolOf('10.0.0.8:80') }), [
+    'pool',
+  ])
+  t.strictSame(printedFor({ fastCgiPools: ['a'] }), ['pool'])
+  t.strictSame(printedFor({ poolUses }), ['pool'])
+  t.strictSame(printedFor({ poolUses }, { 'redirect//older': { to: '/new' } }), ['redirect'])
+  t.ok(printedFor({ needsCaptures: true }).includes('redirect'))
+  t.ok(printedFor({ hasStreams: true }).includes('deny'))
+
+  const surroundings = { ...PLAIN_SURROUNDINGS, hasStreams: true }
+  const { addressFiles } = files.render({ index: 1, agentSocket: null, surroundings })
+  t.strictSame(addressFiles, ['deny.conf', 'stream-deny.conf'])
 })

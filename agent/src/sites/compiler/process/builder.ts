@@ -74,6 +74,7 @@ interface Draft {
   readonly partFiles: Files | undefined
   readonly gateway: PrintedGateway | null
   readonly slots: SlotContents
+  readonly addressFiles: readonly string[]
 }
 
 /** Files that nginx has refused are not tested again before this time. */
@@ -181,6 +182,7 @@ export class Builder {
     const {
       files: own,
       slots,
+      addressFiles,
       ...rendered
     } = rules.render({
       index,
@@ -213,7 +215,7 @@ export class Builder {
       const origin = { index, surroundings, part: partDescription, sites }
       const description = { ...rendered, ...origin, hasResizedCounters, bytes }
       if (gateway !== null) files.set(PRINTED_SITES, printed)
-      await this.#install({ description, files, partFiles, gateway, slots })
+      await this.#install({ description, files, partFiles, gateway, slots, addressFiles })
     }
     const siteProblems = sites?.problems ?? []
     const sitesIndex = this.#sitesIndex(index, changes, newSites !== null)
@@ -262,7 +264,7 @@ export class Builder {
 
   /** @throws Refused */
   async #test(name: string, draft: Draft, key: string): Promise<void> {
-    const { description, files, gateway, slots } = draft
+    const { description, files, gateway, slots, addressFiles } = draft
     const { part } = description
     const { paths, generations, configuration } = this.#options
     const { survey, refusal } = configuration
@@ -274,7 +276,7 @@ export class Builder {
       new Map([[basename(paths.mainFile), minimalMain(paths, files, survey?.dump ?? '')]])
     const output = isUsable
       ? await this.#tested.test(
-          { directory, gateway, slots, part, survey: survey.digest },
+          { directory, gateway, slots, addressFiles, part, survey: survey.digest },
           abridged => run(abridged, survey.quickFiles),
         )
       : await run(directory, minimal())

@@ -58,7 +58,8 @@ export interface SitesPart
 }
 
 /** What a generation was made from. */
-export interface Description extends Omit<RenderedRules, 'files' | 'slots' | 'grpcServers'> {
+export interface Description
+  extends Omit<RenderedRules, 'files' | 'slots' | 'addressFiles' | 'grpcServers'> {
   readonly index: number
   readonly grpcServers?: readonly string[]
   readonly surroundings: Surroundings

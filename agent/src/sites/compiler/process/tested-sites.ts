@@ -1,15 +1,15 @@
 /**
  * Testing 500 sites takes nginx as long as loading them. So a generation is tested without those that have passed as they are.
  * The http level is always tested. What a server needs there follows from its own text, so another site's cache or map is no
- * reason to test it again.
+ * reason to test it again. Such a test also leaves out the address lists, which may be very long.
  */
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { mirrorDirectory, type NginxOutput } from '../../../nginx/nginx-binary.ts'
 import { gatewayText, type PrintedGateway, SITES } from '../output/gateway-config.ts'
 import { fill, type SlotContents } from '../output/print.ts'
 import { digestOf } from './configuration.ts'
-import type { Part } from './generations.ts'
+import { MAIN, type Part } from './generations.ts'
 
 interface Subject {
   /** of the generation */
@@ -17,6 +17,8 @@ interface Subject {
   /** its `sites.conf`; null: it has none */
   readonly gateway: PrintedGateway | null
   readonly slots: SlotContents
+  /** see `RenderedRules` */
+  readonly addressFiles: readonly string[]
   readonly part: Part
   /** digest of the operator's configuration */
   readonly survey: string
@@ -34,7 +36,7 @@ export class TestedSites {
   }
 
   async test(
-    { directory, gateway, slots, part, survey }: Subject,
+    { directory, gateway, slots, addressFiles, part, survey }: Subject,
     run: (directory: string) => Promise<NginxOutput>,
   ): Promise<NginxOutput> {
     const { servers = [] } = gateway ?? {}
@@ -45,7 +47,9 @@ export class TestedSites {
     try {
       const isWhole = gateway === null || due.length === servers.length
       const abridged = isWhole ? null : gatewayText({ ...gateway, servers: due }, slots)
-      const output = await run(abridged === null ? directory : this.#copy(directory, abridged))
+      const output = await run(
+        abridged === null ? directory : this.#copy(directory, abridged, addressFiles),
+      )
       if (output.ok) this.#passed = new Set(keys)
       return { ...output, stderr: output.stderr.replaceAll(this.#scratch, directory) }
     } finally {
@@ -57,10 +61,17 @@ export class TestedSites {
     this.#passed.clear()
   }
 
-  #copy(directory: string, sites: string): string {
+  #copy(directory: string, sites: string, emptied: readonly string[]): string {
     rmSync(this.#scratch, { recursive: true, force: true })
     mkdirSync(this.#scratch, { mode: 0o700 })
     writeFileSync(join(this.#scratch, SITES), sites)
+    for (const name of emptied) writeFileSync(join(this.#scratch, name), '')
+    // The main file includes the others by their full paths.
+    const main = readFileSync(join(directory, MAIN), 'utf8')
+    writeFileSync(
+      join(this.#scratch, MAIN),
+      main.replaceAll(directory, () => this.#scratch),
+    )
     mirrorDirectory(directory, this.#scratch, () => false)
     return this.#scratch
   }

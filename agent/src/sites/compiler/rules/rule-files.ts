@@ -73,6 +73,8 @@ export interface RenderedRules {
   readonly grpcServers: readonly string[]
   /** see `NativePart` */
   readonly slots: SlotContents
+  /** The names of the files that have only checked addresses. nginx always accepts them, and has a default for each. */
+  readonly addressFiles: readonly string[]
 }
 
 /** Kept until the kind's rules change. A large table takes less memory as text. */
@@ -172,9 +174,12 @@ export class RuleFiles {
     const rules = this.#rules
     finish(rules.compile())
     const around = shortDigest(JSON.stringify(surroundings))
+    // These fields change with the sites. Other kinds do not get them, so a new site prints no long list again.
+    const { poolUses, poolsOfPlainSites, fastCgiPools, ...withoutPools } = surroundings
     const parts = rules.kinds.map(kind => {
-      const from = `${rules.rowsOf(kind).version} ${around}`
-      const part = this.#once(kind.name, from, () => printPart(this.#partOf(kind, surroundings)))
+      const given = kind.name === 'pool' ? surroundings : withoutPools
+      const from = `${rules.rowsOf(kind).version} ${shortDigest(JSON.stringify(given))}`
+      const part = this.#once(kind.name, from, () => printPart(this.#partOf(kind, given)))
       return { kind, from, ...part }
     })
     const tabled = parts.filter(({ isOnlyAddresses }) => !isOnlyAddresses)
@@ -183,7 +188,10 @@ export class RuleFiles {
       parts.flatMap(({ kind, triggers = [] }) =>
         triggers.map(each => ({ ...each, kind: kind.name })),
       )
-    const triggers = this.#once('triggers', from, () => printTriggers(kindTriggers(), surroundings))
+    const ofTriggers = parts.map(part => part.triggers && part.from).join()
+    const triggers = this.#once('triggers', ofTriggers, () =>
+      printTriggers(kindTriggers(), surroundings),
+    )
     const triggersLook = triggers.looks.forAll + triggers.looks.forSome
     const gate = this.#once('gate', `${from} ${extra} ${parts.map(part => part.look)}`, () =>
       printGate(request.sites ?? [], parts, triggers),
@@ -239,6 +247,9 @@ export class RuleFiles {
       files: files.set('http.conf', print(main)),
       testKey: shortDigest(`${from} ${extra}`),
       slots: new Map([...parts.flatMap(({ slots = [] }) => slots), ...gate.slots]),
+      addressFiles: parts
+        .filter(({ isOnlyAddresses, text }) => isOnlyAddresses && text)
+        .flatMap(part => [`${part.kind.name}.conf`, ...part.files.map(([name]) => name)]),
       servers: parts.flatMap(({ servers = [] }) => servers),
       grpcServers: parts.flatMap(({ grpcServers = [] }) => grpcServers),
     }
