@@ -459,8 +459,3 @@ function stateOf(records: readonly Stored<unknown>[], version: number): State {
     roots: all('roots'),
   }
 }
-
-/** Whether the inputs of a cache are the very same objects as before. */
-export function hasSameItems(a: readonly unknown[], b: readonly unknown[]): boolean {
-  return a.length === b.length && a.every((item, index) => item === b[index])
-}

@@ -1,4 +1,5 @@
 /** Whether the `upstream` blocks of plain sites are those of the stored pools. The compiler and its agent both ask that. */
+import { rememberLast } from '../../lib/pure/remember-last.ts'
 import { type RowsOfKind, shortDigest } from '../changes/active/versions.ts'
 import { type Route, routeOf } from '../model/pools/route.ts'
 
@@ -14,6 +15,12 @@ export class PoolRoutes {
   readonly #rows: () => RowsOfKind
   #version = ''
   #known = new Map<string, { readonly route: Route | string; readonly digest: string }>()
+  readonly #outdated = rememberLast((plainPools: PlainPools, _version: string) => {
+    const rows = this.#current()
+    return Object.keys(plainPools).filter(
+      pool => this.#entry(pool, rows).digest !== plainPools[pool],
+    )
+  })
 
   /** @param rows gives those of the kind `pool` */
   constructor(rows: () => RowsOfKind) {
@@ -29,11 +36,8 @@ export class PoolRoutes {
   }
 
   /** The pools whose routes have changed since these digests were taken. */
-  outdated(plainPools: PlainPools = {}): string[] {
-    const rows = this.#current()
-    return Object.keys(plainPools).filter(
-      pool => this.#entry(pool, rows).digest !== plainPools[pool],
-    )
+  outdated(plainPools: PlainPools = {}): readonly string[] {
+    return this.#outdated(plainPools, this.version)
   }
 
   #current(): RowsOfKind['rows'] {

@@ -51,14 +51,27 @@ interface PoolVersions {
  * @returns a function that stops the checks
  */
 export function startHealthChecks(options: HealthCheckerOptions): Cancel {
-  return startClusterJob({
+  const { book } = options
+  let mayHaveWork = true
+  const stopListening = book.onChange(() => {
+    mayHaveWork = true
+  })
+  const stopJob = startClusterJob({
     ...options,
     name: 'health-checks',
-    // `index` is 0 until the book has read all rules. A site manager that has restarted on the leader may
-    // have read only the `health` rules so far, and would remove them as outdated.
-    isWanted: () => options.book.index > 0 && poolsToWatch(options.book).size > 0,
+    isWanted() {
+      // `index` is 0 until the book has read all rules. A site manager that has restarted on the leader may
+      // have read only the `health` rules so far, and would remove them as outdated.
+      if (book.index === 0) return false
+      mayHaveWork &&= poolsToWatch(book).size > 0
+      return mayHaveWork
+    },
     run: lease => checkPools(options, lease),
   })
+  return () => {
+    stopListening()
+    stopJob()
+  }
 }
 
 /** Returns the pools that need rounds, and those whose outdated `health` rule must be removed. */

@@ -114,6 +114,14 @@ export function isOpenOn(node: string, site: KnownSite | undefined): boolean {
   return site?.isOff === false && !site.isClosed && site.isFor?.(node) !== false
 }
 
+/** Returns those of these sites or pools that exist. */
+export function entriesNamed<Known>(
+  all: ReadonlyMap<string, Known>,
+  names: readonly string[],
+): Map<string, Known> {
+  return new Map(names.flatMap(name => (all.has(name) ? [[name, all.get(name) as Known]] : [])))
+}
+
 const STRICTER_PATHS_MAX = 50
 
 function stricterPathsOf(sites: ReadonlyMap<string, Site>): Pick<Catalog, 'stricterPaths'> {

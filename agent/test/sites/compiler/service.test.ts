@@ -8,7 +8,10 @@ import { until } from '../../../../scripts/lib/until.ts'
 import { SystemClock } from '../../../src/lib/os/clock.ts'
 import { sendRequest } from '../../../src/lib/os/http-request.ts'
 import { serveCompiler } from '../../../src/sites/compiler/agent/feature.ts'
+import { PoolRoutes } from '../../../src/sites/compiler/plain-pools.ts'
 import { AgentLink } from '../../../src/sites/compiler/process/agent-link.ts'
+import { replacedPools } from '../../../src/sites/compiler/process/reload-policy.ts'
+import { reportOf } from '../../../src/sites/compiler/process/report-of.ts'
 import type { Report } from '../../../src/sites/compiler/protocol.ts'
 import type { Transports } from '../../../src/sites/model/sites/transports.ts'
 import { ManualClock } from '../../store/node/manual-clock.ts'
@@ -193,4 +196,34 @@ t.test('a changed pool is active without a reload only where a script applies it
   t.strictSame(stateWith('stream:shop', {}), frozen, 'TCP or UDP')
   t.strictSame(stateWith('shop', { 'transport a.example shop': 'tls' }), frozen, 'a new protocol')
   t.strictSame(stateWith('shop', { 'transport a.example api': 'tls' }), [1], 'of another pool')
+})
+
+t.test('an idle compiler does not read the list of all pools again', async t => {
+  let reads = 0
+  const plainPools = new Proxy({ a: '' }, { ownKeys: own => (++reads ? Object.keys(own) : []) })
+  const generation = { id: '1', part: { key: '' }, sites: { plainPools } }
+  const nginx = { generation, workers: REPORT.workers }
+  const none = { built: null, waiting: null, blocked: null, notice: null, lingeringPools: [] }
+  const facts = {
+    ...none,
+    nginx,
+    active: generation,
+    configuration: { survey: null, refusal: null },
+  }
+  let rows = { rows: new Map<string, string>(), version: '0' }
+  const routes = new PoolRoutes(() => rows)
+  const { link } = follow(t)
+  const step = (): string[] => {
+    const { report, part } = reportOf(facts as never)
+    link.report({ ...report, done: null }, part)
+    return [
+      ...routes.outdated(plainPools),
+      ...replacedPools(generation as never, generation as never),
+    ]
+  }
+  step()
+  reads = 0
+  t.strictSame([step(), reads], [[], 0])
+  rows = { rows: new Map([['pool a', '{"total":1,"servers":["10.0.0.8:80"]}']]), version: '1' }
+  t.strictSame(step(), ['a'], 'until a pool changes')
 })

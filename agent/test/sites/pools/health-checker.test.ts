@@ -94,3 +94,28 @@ t.test(
     t.equal(checked.size, names.length)
   },
 )
+
+t.test('pools without checks are searched only after a change', async t => {
+  const node = new SimulatedNode()
+  const clock = new ManualClock()
+  const feed = node.machine.changes
+  const book = new RuleBook({ kinds: RULE_KINDS, node, feed, zones, clock, logger })
+  await book.write([{ kind: 'pool', id: 'a', rule: { servers: [{ address: '192.0.2.1:80' }] } }])
+  const checked = new Set<string>()
+  const run = async (name: string): Promise<null> => checked.add(name) && null
+  const scheduler = new ProbeScheduler(clock)
+  t.teardown(startHealthChecks({ book, rounds: { run }, scheduler, node, clock, logger }))
+  const reads = t.capture(book, 'all', book.all)
+  const readsInOneSecond = async (): Promise<number> => {
+    for (let left = 1_000; left > 0; left -= STEP_MS) {
+      clock.advance(STEP_MS)
+      for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
+    }
+    return reads().length
+  }
+  t.ok(await readsInOneSecond())
+  t.equal(await readsInOneSecond(), 0)
+  await book.write([pool('a', 5_000)])
+  await readsInOneSecond()
+  t.strictSame([...checked], ['a'])
+})

@@ -156,7 +156,7 @@ t.test('a site that has used up its share is told the option that helps', async 
         catalog: { sites: new Map([['a.example', site]]), pools: new Map([['a', pool]]) },
         usage: { sockets: 0, descriptors: 0, abandoned: 0, backends },
         second: 0,
-        unanswered: { of: () => ({ answeredAt: 0 }) },
+        unanswered: { of: () => ({ answeredAt: 0 }), abandonedSites: () => [] },
       } as never,
       siteBudget(SMALL_HOST, [{ pool: 'a' }]),
     )

@@ -256,3 +256,30 @@ t.test('the signs of nginx', async t => {
   t.teardown(() => server.close())
   t.equal(await stateOf({ socket }), 'up')
 })
+
+t.test('an evaluation reads no backends of the pools that are in order', async t => {
+  const gateway = new FakeGateway()
+  const names = ['shop.example', ...Array.from({ length: 50 }, (_, at) => `s${at}.example`)]
+  gateway.catalog = catalogWith(names)
+  let reads = 0
+  const count = (owner: object | undefined, field: string): void => {
+    const value: unknown = Reflect.get(owner ?? {}, field)
+    Object.defineProperty(owner, field, { get: () => ++reads && value })
+  }
+  for (const name of names.slice(1)) {
+    count(gateway.catalog.pools.get(name), 'backends')
+    count(gateway.catalog.sites.get(name), 'pools')
+  }
+  const steps = [
+    [{ healthy: true, detail: 'connected' }, []],
+    [DEAD, [/^RaftNginxPoolDown: pool shop.example/]],
+    [{ healthy: true, detail: 'connected' }, []],
+  ] as const
+  for (const [verdict, expected] of steps) {
+    gateway.setVerdict(verdict)
+    await gateway.monitor.evaluate()
+    reads = 0
+    const problems = await gateway.after(1)
+    t.match([problems.length, problems, reads], [expected.length, expected, 0])
+  }
+})

@@ -32,11 +32,12 @@
 
 import type { Cancel } from '../../../lib/os/clock.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
+import { hasSameItems } from '../../../lib/pure/remember-last.ts'
 import { MACHINE_SECRETS } from '../../../platform/machine-secrets.ts'
 import { commit, type RecordFeed } from '../../../platform/records.ts'
 import type { Store } from '../../../server/site-manager/interface.ts'
 import type { Certificates } from '../certificates.ts'
-import { hasSameItems, secretsOf } from '../store.ts'
+import { secretsOf } from '../store.ts'
 import {
   audiencesOfCertificates,
   audiencesOfEdge,

@@ -3,11 +3,11 @@
  * gateways serve them. Both include the "staged" sites: those of a running rollout, which only some gateways have applied so far.
  */
 
+import { hasSameItems } from '../../../lib/pure/remember-last.ts'
 import { GATEWAY_KIND, GROUP_KIND, type Labels } from '../../../types/rules/groups.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Site } from '../../model/sites/site.ts'
 import type { Placement } from '../edges/audiences.ts'
-import { hasSameItems } from '../store.ts'
 import type { StoredSites } from './site-certificates.ts'
 
 const KIND = 'site'

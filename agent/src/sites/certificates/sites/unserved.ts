@@ -4,6 +4,7 @@
  * report, and so into `raft-nginx status`.
  */
 
+import { hasSameItems } from '../../../lib/pure/remember-last.ts'
 import { condition } from '../../../types/gateways/reasons.ts'
 import type { SiteProblem } from '../../../types/gateways/rules-status.ts'
 import { siteProblemFields } from '../../model/gateways/state.ts'
@@ -11,7 +12,6 @@ import type { SiteTls } from '../../model/sites/certificate.ts'
 import { siteDigest } from '../compiled/messages.ts'
 import type { RunningGeneration } from '../compiled/source.ts'
 import type { GatewayReport } from '../messages.ts'
-import { hasSameItems } from '../store.ts'
 import { allSiteNames, type CertificateIndex } from './needs.ts'
 
 /** A new certificate may take this long to reach nginx before that is a problem. */

@@ -2,6 +2,7 @@
 import { lstatSync } from 'node:fs'
 import { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 import { sendRequest } from '../../../lib/os/http-request.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import type { PartContent } from '../generation-part.ts'
@@ -59,8 +60,8 @@ export class AgentLink {
   #pagesBytes = 0
   /** Null before the first attempt. */
   #isConnected: boolean | null = null
-  #report = ''
-  #reported = ''
+  #report: Report | null = null
+  #reported: Report | null = null
   #part: RunningPart | null = null
   #reportedPart: RunningPart | null = null
   #isReporting = false
@@ -86,7 +87,8 @@ export class AgentLink {
   /** Sent if it differs from the last one, and again to each new agent. */
   report(report: Report, part: RunningPart): void {
     if (part.digest !== this.#part?.digest || part.report !== this.#part.report) this.#part = part
-    this.#report = JSON.stringify(report)
+    // The lists of all sites are the same objects as before, so this does not read them.
+    if (!isDeepStrictEqual(report, this.#report)) this.#report = report
     void this.#sendReport()
   }
 
@@ -157,7 +159,7 @@ export class AgentLink {
   }
 
   #forgetReports(): void {
-    this.#reported = ''
+    this.#reported = null
     this.#reportedPart = null
   }
 
@@ -171,7 +173,7 @@ export class AgentLink {
           await this.#post(PART_PATH, JSON.stringify(this.#part))
         } else if (this.#reported !== this.#report) {
           this.#reported = this.#report
-          await this.#post(REPORT_PATH, this.#report)
+          await this.#post(REPORT_PATH, JSON.stringify(this.#report))
         } else break
       }
     } catch {

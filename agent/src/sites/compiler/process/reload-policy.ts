@@ -166,7 +166,8 @@ export function replacedPools(
   newest: Pick<Description, 'sites'>,
 ): string[] {
   const before = running?.sites?.plainPools ?? {}
-  return Object.keys(before).filter(pool => before[pool] !== newest.sites?.plainPools?.[pool])
+  const after = newest.sites?.plainPools
+  return before === after ? [] : Object.keys(before).filter(pool => before[pool] !== after?.[pool])
 }
 
 /** A stream of bans must not prolong the quiet period of a more urgent change, so each sort has its own times. */

@@ -3,6 +3,7 @@
 import type { LinkPaths } from '../../../nginx/mirrored-test.ts'
 import { type Condition, condition } from '../../../types/gateways/reasons.ts'
 import { statusFields } from '../../model/gateways/state.ts'
+import type { PlainPools } from '../plain-pools.ts'
 import { MESSAGE_CHARS_MAX, type Report, type RunningPart } from '../protocol.ts'
 import type { Built } from './builder.ts'
 import type { Configuration } from './configuration.ts'
@@ -38,15 +39,13 @@ export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: Ru
   const hasSamePart = built !== null && generation?.part.key === active?.part.key
   const part = hasSamePart ? built.part : generation?.part
   const status = statusFields(conditionsFrom(facts))
-  // No route has this digest, so the agent counts these pools as outdated.
-  const lingering = Object.fromEntries(facts.lingeringPools.map(pool => [pool, 'lingering']))
   const report = {
     written,
     compiled,
     ...ofSites(facts),
     probeSockets: generation && !generation.sites ? [] : generation?.sites?.probeSockets,
     forms: generation && {
-      plainPools: { ...generation.sites?.plainPools, ...lingering },
+      plainPools: withLingering(facts.lingeringPools, generation.sites?.plainPools),
       snippetSites: generation.sites?.snippetSites ?? {},
       transports: generation.sites?.transports,
     },
@@ -63,6 +62,12 @@ export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: Ru
     problem: status.problem.slice(0, MESSAGE_CHARS_MAX),
   }
   return { report, part: { digest: part?.digest ?? null, report: part?.report } }
+}
+
+function withLingering(pools: readonly string[], plainPools: PlainPools = {}): PlainPools {
+  if (pools.length === 0) return plainPools
+  // No route has this digest, so the agent counts these pools as outdated.
+  return { ...plainPools, ...Object.fromEntries(pools.map(pool => [pool, 'lingering'])) }
 }
 
 function ofSites(facts: Facts): Pick<Report, 'reloaded' | 'siteProblems'> {

@@ -4,6 +4,7 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node
 import { dirname, join, resolve } from 'node:path'
 import { visitorSocketPath } from '../../../lib/os/sockets.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
+import { rememberLast } from '../../../lib/pure/remember-last.ts'
 import { listenersOfHost } from '../../../nginx/host-listeners.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../../nginx/mirrored-test.ts'
 import {
@@ -114,6 +115,9 @@ export class SiteBuilder {
   /** The sites of the active generation. */
   #served: { readonly text: string; readonly sites: ReadonlyMap<string, Site> } | null = null
   #key: { readonly from: string; readonly value: string } | null = null
+  readonly #questions = rememberLast((_changes: number, earlier: ReadonlyMap<string, Site>) =>
+    this.#options.siteRenderer.hostQuestions([...this.#sites.values(), ...earlier.values()]),
+  )
   #lookedAt = -1
   #siftings = 0
   #sifted = ''
@@ -219,9 +223,8 @@ export class SiteBuilder {
   }
 
   #lookAtFiles(nginx: NginxFacts): void {
-    const { paths, sites: settings, siteRenderer, agentPorts } = this.#options
-    const versions = [...this.#sites.values(), ...this.#earlier.values()]
-    const questions = siteRenderer.hostQuestions(versions)
+    const { paths, sites: settings, agentPorts } = this.#options
+    const questions = this.#questions(this.changes, this.#earlier)
     const ports = new Set([settings.http, settings.https, ...questions.ports])
     this.#host = {
       ...hostFacts(questions, settings, dirname(paths.mainFile)),

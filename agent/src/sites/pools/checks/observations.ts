@@ -21,6 +21,7 @@ const BACKENDS_MAX = 10_000
 export class Observations {
   readonly #clock: Pick<Clock, 'wallMs'>
   readonly #bySource = new Map<Source, Map<string, Row>>()
+  readonly #lists = new Map<Source, readonly Row[]>()
 
   constructor(clock: Pick<Clock, 'wallMs'>) {
     this.#clock = clock
@@ -33,6 +34,7 @@ export class Observations {
     if (rows.size >= BACKENDS_MAX && !rows.has(subject)) return
     const at = result.at ?? this.#clock.wallMs()
     rows.set(subject, { ...result, subject, source, at, pool, address })
+    this.#lists.delete(source)
   }
 
   get(source: Source, { pool, address }: Backend): Row | undefined {
@@ -40,7 +42,7 @@ export class Observations {
   }
 
   drop(source: Source, { pool, address }: Backend): void {
-    this.#bySource.get(source)?.delete(subjectOf(pool, address))
+    if (this.#bySource.get(source)?.delete(subjectOf(pool, address))) this.#lists.delete(source)
   }
 
   /** Returns all observations about one backend. */
@@ -49,8 +51,10 @@ export class Observations {
     return [...this.#bySource.values()].flatMap(rows => rows.get(subject) ?? [])
   }
 
-  /** Returns all observations from one source. */
-  from(source: Source): Row[] {
-    return [...(this.#bySource.get(source)?.values() ?? [])]
+  /** Returns all observations from one source. It is the same list until one of them changes. */
+  from(source: Source): readonly Row[] {
+    const rows = this.#lists.get(source) ?? [...(this.#bySource.get(source)?.values() ?? [])]
+    this.#lists.set(source, rows)
+    return rows
   }
 }

@@ -9,16 +9,41 @@
  */
 import { namesText } from '../../../lib/pure/format.ts'
 import type { SiteFault } from '../../../types/gateways/serving-status.ts'
+import { NAME_SERVER_FAILS } from '../../model/pools/details.ts'
 import type { Observations } from '../../pools/feature.ts'
 import { type Catalog, isOpenOn, type KnownBackend, type KnownPool } from '../catalog.ts'
 import type { BackendWatch } from './backend-watch.ts'
 
 const BACKENDS_NAMED_MAX = 3
 
-/** Returns the catalog with this gateway's own health results for the backends on its host. */
-export function withLocalHealthChecks(catalog: Catalog, observations: Observations): Catalog {
+/** What the monitor derives from all sites and pools. It changes only with them, or with a verdict. */
+export interface Overview {
+  /** It has this gateway's own health results for the backends on its host. */
+  readonly catalog: Catalog
+  /** The pools that may have a problem even if no request fails. */
+  readonly impairedPools: readonly string[]
+  readonly sitesWithMachines: Catalog['sites']
+}
+
+type LocalVerdicts = ReturnType<Observations['from']>
+
+export function overviewOf(stored: Catalog, verdicts: LocalVerdicts): Overview {
+  const catalog = withLocalHealthChecks(stored, verdicts)
+  const impairedPools = [...catalog.pools].flatMap(([name, { backends }]) =>
+    backends.length > 0 && backends.every(isInOrder) ? [] : name,
+  )
+  const sites = [...catalog.sites].filter(([, { machines }]) => machines?.length)
+  return { catalog, impairedPools, sitesWithMachines: new Map(sites) }
+}
+
+function isInOrder({ state, address, healthy, detail }: KnownBackend): boolean {
+  const isResolved = address !== null && !detail.endsWith(NAME_SERVER_FAILS)
+  return state === 'up' && isResolved && healthy !== false
+}
+
+function withLocalHealthChecks(catalog: Catalog, verdicts: LocalVerdicts): Catalog {
   const changed = new Map<string, KnownPool>()
-  for (const { pool: name, address, ok, cause } of observations.from('check')) {
+  for (const { pool: name, address, ok, cause } of verdicts) {
     const pool = changed.get(name) ?? catalog.pools.get(name)
     if (pool === undefined) continue
     const own = { healthy: ok, detail: cause, isCheckedHere: true }
@@ -35,6 +60,7 @@ export function withLocalHealthChecks(catalog: Catalog, observations: Observatio
  * Returns a fault for each site whose pool has backends that fail on this gateway. A fault becomes
  * part of the site's status, and has a text such as `pool shop has no healthy backend:
  * 127.0.0.1:3000 (connection refused)`.
+ * @param catalog needs only the pools that may have a problem
  * @param poolsDown the pools that this gateway reports as having no healthy backend
  */
 export function backendFaults(

@@ -18,7 +18,7 @@ import {
 } from '../../model/gateways/capacity.ts'
 import { keepsUdpSessions } from '../../model/sites/streams.ts'
 import type { Backend } from '../../pools/feature.ts'
-import { type Catalog, type KnownSite, passesPathCheck } from '../catalog.ts'
+import { type Catalog, entriesNamed, type KnownSite, passesPathCheck } from '../catalog.ts'
 import type { BackendWatch } from './backend-watch.ts'
 import type { Suspicion } from './suspicion.ts'
 import type { SiteSilences } from './unanswered.ts'
@@ -31,7 +31,7 @@ export interface CapacityFacts {
   /** The connections and files that nginx's workers have open. */
   readonly usage: WorkerUsage | undefined
   /** When each site last responded, and how many visitors have given up on it since. */
-  readonly unanswered: Pick<SiteSilences, 'of'>
+  readonly unanswered: Pick<SiteSilences, 'of' | 'abandonedSites'>
   /** The results of the agent's own requests for `/`, the start page, to suspected backends. */
   readonly startPages: Pick<BackendWatch, 'responds'>
 }
@@ -107,9 +107,11 @@ function poolsNotKnownToWork({ catalog }: CapacityFacts, site: KnownSite): Backe
   })
 }
 
+/** Returns only those that may have a problem: they have open connections, or visitors have given up. */
 function proxyingSites(facts: CapacityFacts): ProxyingSite[] {
   const connections = connectionsBySite(facts)
-  return [...facts.catalog.sites]
+  const names = [...facts.unanswered.abandonedSites(), ...connections.keys()]
+  return [...entriesNamed(facts.catalog.sites, names)]
     .filter(([, { isOff, isClosed, pools }]) => !isOff && !isClosed && pools.length > 0)
     .map(([name, site]) => ({ name, site, open: connections.get(name) ?? NO_CONNECTIONS }))
 }
@@ -128,8 +130,8 @@ function visitorsWhoGaveUp(facts: CapacityFacts, { name, site, open }: ProxyingS
   // logs the request only when that wait ends. So these visitors are missing from `gaveUp`. Their
   // number is estimated from the site's open connections, and from `usage.abandoned`: the requests
   // that the workers still process although their visitors have left.
-  const mayHaveUnloggedRequests = site.hasCache && open.sites.every(isSilent)
-  return gaveUp + (mayHaveUnloggedRequests ? Math.min(open.total, facts.usage?.abandoned ?? 0) : 0)
+  const unlogged = site.hasCache ? Math.min(open.total, facts.usage?.abandoned ?? 0) : 0
+  return gaveUp + (unlogged > 0 && open.sites.every(isSilent) ? unlogged : 0)
 }
 
 /**

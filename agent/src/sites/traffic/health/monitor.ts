@@ -15,6 +15,7 @@
 import type { Cancel, Clock } from '../../../lib/os/clock.ts'
 import { withoutOverlap } from '../../../lib/os/one-at-a-time.ts'
 import { groupBy } from '../../../lib/pure/group-by.ts'
+import { rememberLast } from '../../../lib/pure/remember-last.ts'
 import type { StoreOffers } from '../../../platform/offers.ts'
 import type { WorkerUsage } from '../../../types/gateways/capacity-schema.ts'
 import type { GatewayReport } from '../../../types/gateways/rules-status.ts'
@@ -36,13 +37,14 @@ import type { ByPath } from '../by-path.ts'
 import {
   type Catalog,
   EMPTY_CATALOG,
+  entriesNamed,
   isOpenOn,
   type KnownBackend,
   passesPathCheck,
 } from '../catalog.ts'
 import type { Tally } from '../collect/tally.ts'
 import type { SiteProbes } from '../probes/site-probes.ts'
-import { backendFaults, withLocalHealthChecks } from './backend-faults.ts'
+import { backendFaults, overviewOf } from './backend-faults.ts'
 import { BackendWatch, type Checks } from './backend-watch.ts'
 import { type CapacityFacts, silentBackends } from './capacity.ts'
 import { FullDisk } from './full-disk.ts'
@@ -116,6 +118,7 @@ export class Monitor {
   readonly #lostPages = new LostPages()
   readonly #refusedClients = new RefusedClients()
   readonly #fullDisk = new FullDisk()
+  readonly #overviewOf = rememberLast(overviewOf)
   /** The last second with a request, by pool. */
   readonly #lastRequestAt = new Map<string, number>()
   #nginx = UNKNOWN_NGINX_STATE
@@ -246,9 +249,10 @@ export class Monitor {
   async evaluate(): Promise<void> {
     const { clock, checks } = this.#options
     const stored = await this.#options.catalog()
-    const needsMachines = [...stored.sites.values()].some(({ machines }) => machines?.length)
+    const overview = () => this.#overviewOf(stored, checks.observations.from('check'))
+    const needsMachines = overview().sitesWithMachines.size > 0
     const states = needsMachines ? await this.#options.machineStates?.() : null
-    const catalog = withLocalHealthChecks(stored, checks.observations)
+    const { catalog, impairedPools, sitesWithMachines } = overview()
     const now = clock.now()
     const second = this.#second()
 
@@ -284,6 +288,8 @@ export class Monitor {
       isBehind: checks.scheduler.isBehind,
       nginx: this.#nginx,
       machineStates: states,
+      sitesWithMachines,
+      suspectPools: this.#suspectPools(impairedPools),
       rules,
       siteErrors,
       failingPaths: this.#pathFailures.failing,
@@ -296,7 +302,12 @@ export class Monitor {
     }
     const lasting = this.#lastingOf(findSuspicions(facts), now)
     this.problems = lasting.flatMap(({ fault: _, isWeak, ...problem }) => (isWeak ? [] : problem))
-    this.faults = this.#faultsOf(lasting)
+    this.faults = this.#faultsOf(lasting, facts.suspectPools)
+  }
+
+  #suspectPools(impaired: readonly string[]): Catalog['pools'] {
+    const failed = this.#options.checks.observations.from('requests').filter(({ ok }) => !ok)
+    return entriesNamed(this.catalog.pools, [...impaired, ...failed.map(({ pool }) => pool)])
   }
 
   /** Returns null while the compiler does not report on the disk, as just after a reload. */
@@ -387,14 +398,14 @@ export class Monitor {
   }
 
   /** Returns the sites that respond with errors, and the worst fault of each site. */
-  #faultsOf(suspicions: readonly Suspicion[]): ReportedFaults {
+  #faultsOf(suspicions: readonly Suspicion[], suspectPools: Catalog['pools']): ReportedFaults {
     const { id } = this.#options
     const { catalog, problems } = this
     const withAlert = (wanted: string) => problems.filter(({ alert }) => alert === wanted)
     const poolsDown = new Set(withAlert('RaftNginxPoolDown').map(({ pool }) => pool))
     const openSites = () => [...catalog.sites].filter(([, site]) => isOpenOn(id, site))
     const faults = [
-      ...backendFaults(id, catalog, this.backends, poolsDown),
+      ...backendFaults(id, { ...catalog, pools: suspectPools }, this.backends, poolsDown),
       ...suspicions.flatMap(({ fault, site }) => {
         if (fault === undefined) return []
         return site ? { ...fault, site } : openSites().map(([name]) => ({ ...fault, site: name }))

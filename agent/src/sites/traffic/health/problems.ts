@@ -28,7 +28,13 @@ import { MACHINE_FAULTS } from '../../model/health/machine.ts'
 import { NAME_SERVER_FAILS } from '../../model/pools/details.ts'
 import { problemId } from '../../model/problems.ts'
 import { DISK_FULL, SITE_ERRORS } from '../../model/sites/problems.ts'
-import { isOpenOn, type KnownBackend, type KnownPool, passesPathCheck } from '../catalog.ts'
+import {
+  type Catalog,
+  isOpenOn,
+  type KnownBackend,
+  type KnownPool,
+  passesPathCheck,
+} from '../catalog.ts'
 import type { SiteProbeFailures } from '../probes/site-probes.ts'
 import { backendCausesText } from './backend-faults.ts'
 import type { BackendWatch } from './backend-watch.ts'
@@ -55,6 +61,9 @@ export interface HealthFacts extends CapacityFacts {
   readonly nginx: NginxVerdict
   /** The states of the deployed state machines. Missing if no site needs one, or if they are unknown. */
   readonly machineStates: ReadonlyMap<string, ServingState> | null | undefined
+  readonly sitesWithMachines: Catalog['sites']
+  /** The pools with failed requests, or with a backend that is not in order. No others can have a problem. */
+  readonly suspectPools: Catalog['pools']
   /** This gateway's report on which rules nginx has loaded. Null if there are no sites. */
   readonly rules: GatewayReport | null
   readonly siteErrors: ReadonlyMap<string, ErrorRate>
@@ -96,9 +105,7 @@ const REFUSED = 'connection refused'
 const OUTDATED_TEXT = 'does not serve the last change of'
 
 export function findSuspicions(facts: HealthFacts): Suspicion[] {
-  const pools = [...facts.catalog.pools].flatMap(
-    ([name, pool]) => poolDown(facts, name, pool) ?? [],
-  )
+  const pools = [...facts.suspectPools].flatMap(([name, pool]) => poolDown(facts, name, pool) ?? [])
   // A capacity problem is reported at once if the site also responds with errors.
   const capacityProblems = capacitySuspicions(facts, facts.rules?.capacity).map(suspicion =>
     suspicion.fault && facts.siteErrors.has(suspicion.site ?? '')
@@ -146,7 +153,7 @@ function checksBehind({ node, isBehind }: HealthFacts): Suspicion[] {
  */
 function unresolvedNames(facts: HealthFacts, poolsDown: readonly Suspicion[]): Suspicion[] {
   if (!facts.hasNewestRules) return []
-  return [...facts.catalog.pools].flatMap(([pool, { isOff, backends }]): Suspicion[] => {
+  return [...facts.suspectPools].flatMap(([pool, { isOff, backends }]): Suspicion[] => {
     const affected = backends.filter(
       ({ state, address, detail }) =>
         state === 'up' && (address === null || detail.endsWith(NAME_SERVER_FAILS)),
@@ -431,9 +438,13 @@ const MACHINE_WAIT_MS: { [State in ServingState | 'missing']?: number } = {
 }
 
 /** Returns a suspicion for each site that needs a state machine which cannot respond on this gateway. */
-function machineFaults({ node, catalog, machineStates: states }: HealthFacts): Suspicion[] {
+function machineFaults({
+  node,
+  sitesWithMachines,
+  machineStates: states,
+}: HealthFacts): Suspicion[] {
   if (!states) return []
-  return [...catalog.sites].flatMap(([site, known]) =>
+  return [...sitesWithMachines].flatMap(([site, known]) =>
     (known.machines ?? []).flatMap(({ name, isMain }): Suspicion | [] => {
       const state = states.get(name) ?? 'missing'
       if (state === 'running' || !isOpenOn(node, known)) return []

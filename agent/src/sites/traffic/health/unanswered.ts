@@ -64,6 +64,11 @@ export class SiteSilences {
     return this.#bySite.get(site) ?? { answeredAt: Number.NEGATIVE_INFINITY, gaveUp: 0 }
   }
 
+  /** Returns the sites on which some visitor has given up since their last response. */
+  abandonedSites(): string[] {
+    return [...this.#bySite].flatMap(([site, { gaveUp }]) => (gaveUp > 0 ? site : []))
+  }
+
   /**
    * Keeps a site's silence from being forgotten. The monitor calls this if the site's backends do
    * not respond to the agent's own requests either.
