@@ -43,8 +43,8 @@ export async function makeBootableRoot(
   suite: 'bookworm' | 'trixie' = 'trixie',
 ): Promise<string> {
   nginxOf('trixie')
-  // Our package depends on ca-certificates, and the hosts cannot reach a mirror.
-  const added = ['ca-certificates', ...packages]
+  // Our package depends on ca-certificates, and with Node.js 26 on libatomic1. The hosts cannot reach a mirror.
+  const added = ['ca-certificates', 'libatomic1', ...packages]
   const root = join(ROOTS, [`${suite}-bootable`, ...added].join('+'))
   const source = [join(ROOTS, 'trixie'), root, suite, debianMirror() ?? '']
   const args = [...source, 'systemd', 'dbus', 'sudo', 'curl', ...added]

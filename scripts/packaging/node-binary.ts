@@ -53,14 +53,19 @@ export function nodeDependency(): string {
   return `nodejs (>= ${oldest}), nodejs (<< ${major + 1})`
 }
 
+/** Where an installation of Node.js may have its licence. */
+export const LICENCE_FILES: readonly string[] = [
+  'LICENSE',
+  'share/doc/nodejs/LICENSE',
+  'share/doc/nodejs/copyright',
+].map(place => join(process.execPath, '../..', place))
+
 /** The licences of Node.js and of the libraries in it. */
 export function nodeLicence(): string {
-  const places = ['LICENSE', 'share/doc/nodejs/LICENSE', 'share/doc/nodejs/copyright']
-  const files = places.map(place => join(process.execPath, '../..', place))
-  const file = files.find(existsSync)
+  const file = LICENCE_FILES.find(existsSync)
   if (file === undefined) {
     throw new Error(
-      `Node.js cannot be included without its licence: put it at ${files[0]}, or use --system-node`,
+      `Node.js cannot be included without its licence: put it at ${LICENCE_FILES[0]}, or use --system-node`,
     )
   }
   return `==== Node.js ${process.versions.node}\n\n${readFileSync(file, 'utf8')}`

@@ -8,7 +8,7 @@ import { makeBootableRoot, SystemdHost } from '../../../scripts/net/systemd-host
 import { isNodeSelfContained } from '../../../scripts/packaging/node-binary.ts'
 import { messageOf } from '../../src/lib/pure/error-message.ts'
 import { temporaryDirectory } from '../whole-cluster/harness.ts'
-import { NO_DEBIAN_TOOLS } from './build.ts'
+import { NO_DEBIAN_TOOLS, nodeForPackages } from './build.ts'
 
 export type Three = readonly [SystemdHost, SystemdHost, SystemdHost]
 export type Steps = Readonly<Record<string, (t: Test) => Promise<void>>>
@@ -41,12 +41,10 @@ export async function onThreeHosts(
     })
     return
   }
-  const roots = await Promise.all(suites.map(suite => rootOf(suite, packages))).catch(error =>
-    skip(t, error),
-  )
-  if (roots === undefined) return
-  const again = [process.execPath, ...process.execArgv, String(process.argv[1])]
-  process.exitCode = await inside('machine', [...again, ...roots])
+  const again = await Promise.all(suites.map(suite => rootOf(suite, packages)))
+    .then(roots => [nodeForPackages(), ...process.execArgv, String(process.argv[1]), ...roots])
+    .catch(error => skip(t, error))
+  if (again !== undefined) process.exitCode = await inside('machine', again)
 }
 
 function skip(t: Test, reason: unknown): undefined {
