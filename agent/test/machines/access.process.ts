@@ -177,7 +177,7 @@ t.test('internal redirects, error pages and retries count no further request', a
 
 t.test('an empty result refuses, and only a public command decides', async t => {
   for (const [status, results] of [
-    [403, [false, null, 0, '', []]],
+    [403, [false, null, 0, '', [], { ok: false }]],
     [200, [true, 1, 'no', [0], {}]],
   ] as const)
     for (const result of results)

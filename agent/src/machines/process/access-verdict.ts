@@ -15,9 +15,8 @@ import type { PassedRequest } from '../shared/protocol.ts'
 import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
 
-/** The last form is what `run()` returns if it has changed no row. */
-const REFUSAL = /^(?:false|null|0|""|\[\]|\{"changes":0,"lastInsertRowid":"?-?\d+"?\})$/
-const REFUSAL_BYTES_MAX = 64
+/** A field with such a name decides, whatever else the result has. */
+const VERDICT_FIELD = /^(?:is_?)?(?:ok|success|valid|allow|allowed|authorized|authenticated)$/i
 /** nginx has 32 KiB for the head of the response, which may also have these headers a second time, and a refusal's body. */
 const FIELDS_BYTES_MAX = 8 * 1024
 /** nginx would remove a space at either end, and so make "admin " the user "admin". */
@@ -62,12 +61,36 @@ export async function decideAccess(
     return response
   }
 
-  const short = body.length > REFUSAL_BYTES_MAX ? '' : Buffer.from(body).toString().trim()
-  if (REFUSAL.test(short)) {
-    note(handler, `the result ${short} refuses a site's visitor with 403; return true to admit`)
+  const result: unknown = parseJson(body)
+  const refusal = refusalIn(result, names ?? [])
+  if (refusal !== null) {
+    note(handler, `${refusal} refuses a site's visitor with 403; return true to admit`)
     return { status: 403, headers: {}, body: '' }
   }
-  return { status: 204, headers: headersOf(parseJson(body), names ?? []), body: '' }
+  return { status: 204, headers: headersOf(result, names ?? []), body: '' }
+}
+
+/** Describes the part of a result that says no. Returns null if the result admits. */
+function refusalIn(result: unknown, names: readonly string[]): string | null {
+  if (isEmpty(result)) return `the result ${JSON.stringify(result)}`
+  if (!isPlainObject(result)) return null
+  const fields = Object.entries(result)
+  const refusing = fields.find(([field, value]) => {
+    if (field === 'error') return !isEmpty(value)
+    // A row such as that of `SELECT count(*)` has one field. A header's value may be 0.
+    const isOnly = fields.length === 1 && !isHeader(field.toLowerCase(), names)
+    const isOfRun = field === 'changes' && 'lastInsertRowid' in result
+    return isEmpty(value) && (isOnly || isOfRun || VERDICT_FIELD.test(field))
+  })
+  return refusing ? `the result's field ${quote(refusing[0])}` : null
+}
+
+function isEmpty(value: unknown): boolean {
+  return Array.isArray(value) ? value.length === 0 : !value
+}
+
+function isHeader(name: string, names: readonly string[]): boolean {
+  return names.includes(name) || RATE_LIMIT_HEADER.test(name)
 }
 
 /** Each `--auth-url` sends this header, also one that names the store's port. */
@@ -94,7 +117,7 @@ function headersOf(result: unknown, names: readonly string[]): Record<string, st
   let bytes = 0
   for (const [field, value] of Object.entries(isPlainObject(result) ? result : {})) {
     const name = field.toLowerCase()
-    if (value === null || !(names.includes(name) || RATE_LIMIT_HEADER.test(name))) continue
+    if (value === null || !isHeader(name, names)) continue
     const text = typeof value === 'string' ? value : JSON.stringify(value)
     const header = Buffer.from(text).toString('latin1')
     const fail = (why: string) => new RangeError(`the result's field ${quote(field)} ${why}`)
