@@ -264,22 +264,35 @@ t.test('the probe of "backups set" names a proxy that never responds', async t =
   t.strictSame(mock.requests, [])
 })
 
-t.test('a proxy may be named without a scheme, and one that is unusable is warned of', async t => {
-  const chosen = (value: string): string => {
-    Object.assign(process.env, { HTTPS_PROXY: value })
-    const warnings: string[] = []
-    const proxy = proxyFor('https://s3.localhost', warning => warnings.push(warning))
-    return `${proxy?.origin ?? 'direct'} ${warnings.join()}`.trim()
+t.test('a proxy may be named without a scheme, and one that is unusable is an error', async t => {
+  const chosen = (variables: Record<string, string>): string => {
+    clearNetworkVariables()
+    Object.assign(process.env, variables)
+    return proxyFor('https://s3.localhost')?.origin ?? 'direct'
   }
-  t.equal(chosen(''), 'direct')
-  t.equal(chosen('proxy.localhost:3128'), 'http://proxy.localhost:3128')
-  t.equal(chosen('https://proxy.localhost:3128/'), 'https://proxy.localhost:3128')
-  t.equal(chosen('http://me:p%23ss@proxy.localhost:3128'), 'http://proxy.localhost:3128')
-  for (const start of ['socks5://me:4711', 'http://me:4711#a', 'http://me:a/4711', 'me:4711%']) {
-    const result = chosen(`${start}@proxy.localhost:3128`)
-    t.match(result, /^direct connecting to .* without a proxy, because HTTPS_PROXY/, start)
-    t.notMatch(result, '4711', 'the password is not shown')
-  }
+  const socks = 'socks5://proxy.localhost'
+  for (const [variables, origin] of [
+    [{ HTTPS_PROXY: '' }, 'direct'],
+    [{ HTTPS_PROXY: 'proxy.localhost:3128' }, 'http://proxy.localhost:3128'],
+    [{ HTTPS_PROXY: 'https://proxy.localhost:3128/' }, 'https://proxy.localhost:3128'],
+    [{ HTTPS_PROXY: 'http://me:p%23ss@proxy.localhost:3128' }, 'http://proxy.localhost:3128'],
+    [{ HTTPS_PROXY: 'proxy.localhost:3128', all_proxy: socks }, 'http://proxy.localhost:3128'],
+    [{ HTTPS_PROXY: socks, NO_PROXY: 's3.localhost' }, 'direct'],
+    [{ HTTP_PROXY: socks }, 'direct'],
+  ] as const)
+    t.equal(chosen(variables), origin)
+  for (const name of ['HTTPS_PROXY', 'https_proxy', 'ALL_PROXY', 'all_proxy'])
+    for (const start of ['socks5://me:4711', 'http://me:4711#a', 'http://me:a/4711', 'me:4711%'])
+      t.throws(
+        () => chosen({ [name]: `${start}@proxy.localhost:3128` }),
+        new RegExp(`^${name} is not of the form (?!.*4711)`),
+        `${name}=${start}`,
+      )
+
+  const mock = await S3Mock.start(t)
+  Object.assign(process.env, { HTTP_PROXY: socks })
+  await t.rejects(async () => put(storageAt(mock.place)), /^HTTP_PROXY is not of the form/)
+  t.strictSame(mock.requests, [])
 })
 
 t.test('an endpoint that is not S3, or does not use TLS, is named as such', async t => {

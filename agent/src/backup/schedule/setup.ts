@@ -192,7 +192,7 @@ async function probeOnVoters(
 
   const others = replies.flat()
   for (const { id, problem } of others) if (problem !== null) return unusable(id, problem)
-  for (const reply of [{ id: leader, ...leaderReply }, ...others]) {
+  for (const reply of others) {
     warnings.push(...(reply.warnings ?? []).map(warning => `${reply.id}: ${warning}`))
   }
 

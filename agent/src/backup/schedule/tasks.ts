@@ -157,11 +157,7 @@ export const TASKS = {
     const { place } = access
     const isOnDataDisk =
       place.kind === 'directory' && (await prepareDirectory(place.path, dataDirectory))
-    const warnings: string[] = []
-    const storage = await openStorage(access, {
-      ...PROBE_OPTIONS,
-      warn: text => warnings.push(text),
-    })
+    const storage = await openStorage(access, PROBE_OPTIONS)
 
     const path = `${marker}-${randomBytes(4).toString('hex')}`
     // The test file is an empty log file with a blank label.
@@ -184,7 +180,7 @@ export const TASKS = {
         `${storageLocationText(place)} accepted a test file, but does not list it. Backups need a storage that lists new files at once`,
       )
     if (leaves) await storage.put(marker, Readable.from([Buffer.from(marker)]))
-    return { isOnDataDisk, seesMarker: leaves || names.includes(marker), warnings }
+    return { isOnDataDisk, seesMarker: leaves || names.includes(marker) }
   },
 
   remove: async (access: StorageAccess, path: string): Promise<void> =>

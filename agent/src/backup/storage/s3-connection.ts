@@ -39,11 +39,11 @@ export class S3Connection {
   /** Whether any request has reached the service. A proxy's own error page has no S3 error code. */
   #wasReached = false
 
-  constructor(place: Bucket, credentials: Credentials, warn: (warning: string) => void) {
+  constructor(place: Bucket, credentials: Credentials) {
     const { endpoint, bucket } = place
     this.#place = place
     this.#credentials = credentials
-    this.#proxy = proxyFor(endpoint, warn)
+    this.#proxy = proxyFor(endpoint)
     this.#bucketUrl = `${endpoint}/${bucket}`
     this.#mayBeBucketHost = new URL(endpoint).hostname.startsWith(`${bucket}.`)
   }

@@ -70,7 +70,7 @@ export class S3Storage implements Storage {
 
   constructor(place: Bucket, credentials: Credentials, options: StorageOptions) {
     this.#place = place
-    this.#connection = new S3Connection(place, credentials, options.warn ?? warnOnStderr)
+    this.#connection = new S3Connection(place, credentials)
     this.#prefix = place.prefix === '' ? '' : `${place.prefix}/`
     this.#retryForMs = options.retryForMs
     this.#stallMs = options.stallMs ?? STALL_MS
@@ -211,10 +211,6 @@ export class S3Storage implements Storage {
       throw this.#connection.toStorageError(error)
     }
   }
-}
-
-function warnOnStderr(warning: string): void {
-  process.stderr.write(`WARNING: ${warning}\n`)
 }
 
 function statusOf(error: unknown): number | undefined {

@@ -38,8 +38,6 @@ export interface StorageOptions {
    * body at 1 Mbit/s.
    */
   readonly stallMs?: number
-  /** Called if the variable that names the proxy is malformed. The default writes to stderr. */
-  readonly warn?: (warning: string) => void
 }
 
 interface StorageErrorOptions extends ErrorOptions {

@@ -6,26 +6,27 @@ import { HttpProxyAgent } from 'http-proxy-agent'
 import { HttpsProxyAgent } from 'https-proxy-agent'
 import { getProxyForUrl } from 'proxy-from-env'
 import { parsedOrNull } from '../pure/parsed-or-null.ts'
-import { NETWORK_VARIABLES } from './network-variables.ts'
 import { trustedRoots } from './trusted-roots.ts'
 
 /** An unused connection is closed before a firewall forgets it. */
 const IDLE_MS = 15_000
 
-/** A value that cannot be used is no error, because other programs read these variables too. @returns null: connect directly */
-export function proxyFor(endpoint: string, warn: (warning: string) => void): URL | null {
-  const text = getProxyForUrl(endpoint)
-  if (text === '') return null
+/**
+ * Returns null if the endpoint is to be reached directly.
+ * @throws Error that names a malformed variable. It shows neither the value nor the endpoint, which may be secret
+ */
+export function proxyFor(endpoint: string): URL | null {
+  if (getProxyForUrl(endpoint) === '') return null
+  const own = endpoint.startsWith('https:') ? 'https_proxy' : 'http_proxy'
+  const names = [own, 'all_proxy'].flatMap(name => [name, name.toUpperCase()])
+  const variable = names.find(name => process.env[name]) ?? own
+  const text = process.env[variable] ?? ''
   // The library gives `HOST:PORT` the scheme of the endpoint. For curl and other programs it means `http://HOST:PORT`.
-  const hasOwnScheme = NETWORK_VARIABLES.some(name => process.env[name] === text)
-  const proxy = parsedOrNull(() => new URL(hasOwnScheme ? text : text.replace(/^https/, 'http')))
+  const proxy = parsedOrNull(() => new URL(text.includes('://') ? text : `http://${text}`))
   if (proxy !== null && isUsable(proxy)) return proxy
-  const variable = endpoint.startsWith('https:') ? 'HTTPS_PROXY' : 'HTTP_PROXY'
-  // The value is not shown, because it may contain a password.
-  warn(
-    `connecting to ${endpoint} without a proxy, because ${variable} or ALL_PROXY is not of the form http://[USER:PASSWORD@]HOST:PORT. Percent-encode special characters of the password`,
+  throw new Error(
+    `${variable} is not of the form http://[USER:PASSWORD@]HOST:PORT. Percent-encode special characters of the password. To connect directly, add the host to NO_PROXY`,
   )
-  return null
 }
 
 interface AgentSettings {

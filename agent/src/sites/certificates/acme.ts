@@ -213,11 +213,9 @@ export class AcmeClient {
     const known = this.#routes.get(origin)
     if (known) return known
 
-    const notes: string[] = []
-    const proxy = proxyFor(origin, warning => notes.push(warning))
-    if (proxy !== null) notes.push(`through the proxy ${proxy.host}`)
+    const proxy = proxyFor(origin)
     const agent = agentFor(origin, proxy, { ca: this.authority.ca, idleMs: IDLE_MS })
-    const route = { agent, note: notes.map(note => ` (${note})`).join('') }
+    const route = { agent, note: proxy === null ? '' : ` (through the proxy ${proxy.host})` }
     this.#routes.set(origin, route)
     return route
   }

@@ -8,6 +8,7 @@
 import { openRequest, RequestFailed, targetOf } from '../../../lib/os/http-request.ts'
 import { agentFor, proxyFor } from '../../../lib/os/proxy.ts'
 import { isUnknownCa } from '../../../lib/os/trusted-roots.ts'
+import { messageOf } from '../../../lib/pure/error-message.ts'
 import type { Message } from './message.ts'
 
 export interface Failure {
@@ -31,8 +32,6 @@ const CAUSES: Readonly<Record<string, string>> = {
   ERR_TLS_CERT_ALTNAME_INVALID: 'its certificate is for another name',
   CERT_HAS_EXPIRED: 'its certificate has expired',
 }
-const UNUSABLE_PROXY =
-  'a proxy variable is ignored, because it is not http://[USER:PASSWORD@]HOST:PORT'
 
 /** Returns the failure, or null if the receiver has accepted the message. */
 export async function deliver(
@@ -40,11 +39,14 @@ export async function deliver(
   message: Message,
   { signal, timeoutMs = POST_MS }: { signal?: AbortSignal; timeoutMs?: number } = {},
 ): Promise<Failure | null> {
-  const proxyNotes: string[] = []
-  const proxy = proxyFor(url.origin, () => proxyNotes.push(UNUSABLE_PROXY))
-  if (proxy !== null) proxyNotes.push(`through the proxy ${proxy.origin}`)
+  let proxy: URL | null
+  try {
+    proxy = proxyFor(url.origin)
+  } catch (error) {
+    return { cause: messageOf(error), retryAfterMs: 0 }
+  }
   const failure = (cause: string, retryAfterMs = 0): Failure => ({
-    cause: [cause, ...proxyNotes.map(note => `(${note})`)].join(' '),
+    cause: proxy === null ? cause : `${cause} (through the proxy ${proxy.origin})`,
     retryAfterMs,
   })
 

@@ -127,6 +127,8 @@ t.test('it goes through the proxy of the environment, unless NO_PROXY names the 
     (await deliver(url, TEST))?.cause,
     `the response has the status 502 (through the proxy ${proxy.origin})`,
   )
+  Object.assign(process.env, { HTTP_PROXY: proxy.origin.replace('http', 'socks5') })
+  t.match((await deliver(url, TEST))?.cause, /^HTTP_PROXY is not of the form/)
   Object.assign(process.env, { NO_PROXY: '127.0.0.1' })
   t.equal(await deliver(url, TEST), null)
   t.equal(receiver.posts.length, 1)
