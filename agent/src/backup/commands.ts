@@ -51,10 +51,7 @@ export function addBackupCommands(program: Command): void {
     .description('download everything that a node has stored into a file, and verify it')
     .argument('<file>', 'file to create, or - for stdout')
     .option('-f, --force', 'replace the file if it exists, and delete its -wal or -journal')
-    .option(
-      '--consistent',
-      'include every write that was acknowledged before the backup; needs a leader',
-    )
+    .option('--consistent', 'without a leader, fail rather than save what the node has')
     .writes(backup)
     .examples('raft-nginx backup today.sqlite', 'raft-nginx backup - | gzip > today.sqlite.gz')
   const restoreCommand = program
@@ -104,28 +101,52 @@ const TIMEOUTS = { headersMs: 600_000, stallMs: 60_000 }
 const SKIPPED_STATUSES = [429, 502, 503, 504, 507]
 
 /**
- * Starts a backup at the first endpoint that can send one.
+ * Starts a backup with every acknowledged write, at the first endpoint that can send one.
+ * @param mayBeStale if no endpoint reaches a leader, takes what the first of them has
  * @throws CommandError if an endpoint refuses the request; with exit status 3 if no endpoint can
  * send a backup now
  */
-async function startDownload(context: Context, consistent: boolean): Promise<BackupDownload> {
-  const path = `/v1/cluster/backup${consistent ? '?consistent' : ''}`
+async function startDownload(context: Context, mayBeStale: boolean): Promise<BackupDownload> {
   const signal = context.interrupt()
+  const whole = await firstDownload(context, 'consistent', signal)
+  if ('body' in whole) return whole
+  // A node that is only busy or short of disk space may well reach a leader.
+  const isLeaderless =
+    whole.refusals.some(({ code }) => code === 'NO_LEADER') &&
+    whole.refusals.every(({ status }) => status === 503)
+  const stale = mayBeStale && isLeaderless ? await firstDownload(context, 'stale', signal) : whole
+  if (!('body' in stale)) throw new CommandError(EXIT.unsettled, stale.problems.join('\n'), null)
+  context.checks.warn([
+    `${stale.node} reaches no leader, so the backup lacks any writes that the cluster has acknowledged after log entry ${stale.index}`,
+  ])
+  return stale
+}
+
+/** Asks one endpoint after the other. If none sends a backup, returns why. */
+async function firstDownload(
+  context: Context,
+  freshness: 'consistent' | 'stale',
+  signal: AbortSignal,
+): Promise<BackupDownload | { problems: string[]; refusals: CommandError[] }> {
+  const path = `/v1/cluster/backup?${freshness}`
   const problems: string[] = []
+  const refusals: CommandError[] = []
   for (const endpoint of context.client.endpoints) {
     try {
       await fetchAnswer(endpoint, { method: 'GET', path: '/livez' }, HEALTH_CHECK_MS)
       const incoming = await openDownload(endpoint, path, { signal, ...TIMEOUTS })
       if (incoming.statusCode === 200) return parseHeaders(endpoint.name, incoming)
       const answer = await readAnswer(incoming)
-      if (!SKIPPED_STATUSES.includes(answer.status)) throw answerError(answer)
-      problems.push(`${endpoint.name}: ${answerError(answer).message}`)
+      const refusal = answerError(answer)
+      if (!SKIPPED_STATUSES.includes(answer.status)) throw refusal
+      refusals.push(refusal)
+      problems.push(`${endpoint.name}: ${refusal.message}`)
     } catch (error) {
       if (error instanceof CommandError || signal.aborted) throw error
       problems.push(`${endpoint.name}: ${messageOf(error)}`)
     }
   }
-  throw new CommandError(EXIT.unsettled, problems.join('\n'), null)
+  return { problems, refusals }
 }
 
 function parseHeaders(endpoint: string, body: IncomingMessage): BackupDownload {
@@ -191,7 +212,7 @@ async function backup(
   }
 
   if (context.preview) return previewBackup(context, file)
-  const download = await startDownload(context, consistent)
+  const download = await startDownload(context, !consistent)
   const { endpoint, node, index, term, bytes, sha256 } = download
   const contents = toStdout
     ? await writeToStdout(context, download)

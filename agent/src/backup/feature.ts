@@ -7,7 +7,7 @@ import type { ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
 import { z } from 'zod'
 import type { Api, Exchange } from '../platform/http/exchange.ts'
-import { MAX_STALE, MIN_INDEX, query } from '../platform/http/operation.ts'
+import { READ_CONSISTENCY } from '../platform/http/operation.ts'
 import {
   consistencyProblem,
   maxStaleOf,
@@ -44,15 +44,8 @@ export const BACKUP: Feature<BackupWriter> = {
       // The response holds all data of the cluster, so only operators may request it.
       copiesData: true,
       tag: 'cluster',
-      summary: 'Download a backup: everything that this node has applied, as one file.',
-      parameters: [
-        query(
-          'consistent',
-          'Include every write that was acknowledged before the request. Has no value.',
-        ),
-        MAX_STALE,
-        MIN_INDEX,
-      ],
+      summary: 'Download a backup with every acknowledged write, as one file.',
+      parameters: READ_CONSISTENCY,
       responses: {
         200: {
           description:
@@ -63,18 +56,15 @@ export const BACKUP: Feature<BackupWriter> = {
         403: { description: 'The request came through a gateway.' },
         429: { description: 'This node is sending another backup. See Retry-After.' },
         503: {
-          description: 'There is no leader, or the data of this node is older than max_stale.',
+          description:
+            'There is no leader, so only stale works; or the data of this node is older than max_stale.',
         },
         504: { description: 'This node did not apply X-Raft-Min-Index in time.' },
         507: { description: 'Not enough free disk space for the copy.' },
       },
       examples: [
         { name: 'no change', status: 200 },
-        {
-          name: 'with every acknowledged write',
-          target: '/v1/cluster/backup?consistent',
-          status: 200,
-        },
+        { name: 'also without a leader', target: '/v1/cluster/backup?stale', status: 200 },
         { name: 'an invalid duration', target: '/v1/cluster/backup?max_stale=soon', status: 400 },
         { name: 'refused through a gateway', headers: { 'X-Raft-Hop': '1' }, status: 403 },
       ],
@@ -179,7 +169,7 @@ function checkDataComplete(status: NodeStatus): Refusal | null {
   return refuseBackup('this node has not been added to the cluster yet; try another node')
 }
 
-/** Reads how fresh the backup must be. By default the backup has whatever this node has applied. */
+/** Reads how fresh the backup must be. By default it has every acknowledged write. */
 function parseConsistency({
   target: { query },
   head: { minIndex },
@@ -188,7 +178,8 @@ function parseConsistency({
 
   // If `max_stale` is not a valid duration, `maxStaleOf` returns a refusal object.
   if (maxStaleMs !== null && typeof maxStaleMs === 'object') return maxStaleMs
-  return { consistent: query.has('consistent'), minIndex, maxStaleMs }
+  const mayBeStale = query.has('stale') || maxStaleMs !== null
+  return { consistent: query.has('consistent') || !mayBeStale, minIndex, maxStaleMs }
 }
 
 interface Transfer {

@@ -158,6 +158,8 @@ t.test('writes through nginx come back from S3, and from a backup by hand', asyn
     promisify(execFile)(process.execPath, [PROGRAM, ...args], { env })
 
   await cluster.gateway(node).write({ before: 'in the full backup' })
+  // Windows saves a file like this.
+  writeFileSync(node.configFile, `\ufeff${readFileSync(node.configFile, 'utf8')}`, 'utf16le')
   s3.failNext('PUT', [SLOW_DOWN], '/full/')
   const set = await cli('-e', agentUrl(node), 'backups', 'set', 's3://backups/edge')
   t.match(set.stderr, 'stored and verified')
@@ -181,6 +183,11 @@ t.test('writes through nginx come back from S3, and from a backup by hand', asyn
   const init = await cli(...host.setUpLine('init', ...from))
   t.match(init.stdout, /restored the cluster .* with 2 keys/)
   t.equal(init.stderr, '')
+  t.equal(
+    host.config.electionTimeoutMs,
+    CALM.election_timeout_ms,
+    'the settings of an agent.json with a byte order mark are kept',
+  )
   t.ok(
     s3.requests.every(({ headers }) => 'proxy-connection' in headers),
     'every request went through the proxy',

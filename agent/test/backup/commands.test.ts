@@ -93,6 +93,36 @@ t.test('backup tries the next endpoint if one is busy or does not answer', async
   t.equal((await run(['-e', `127.0.0.1:1,${other}`, ...on, 'backup', file])).code, 0)
 })
 
+t.test('backup takes old data only if no endpoint reaches a leader, and says so', async t => {
+  const { on } = await agentWithKeys(t)
+  const old = Buffer.from('old data')
+  const problem = { 'Content-Type': 'application/problem+json' }
+  /** An agent that refuses all but a stale backup. */
+  const refusing = async (status: number, code: string): Promise<string[]> => {
+    const server = createServer(({ url = '' }, outgoing) => {
+      const head = { ...headOf(old), 'X-Raft-Node': 'gw2', 'X-Raft-Index': '5' }
+      if (url === '/livez' || url.endsWith('?stale')) outgoing.writeHead(200, head).end(old)
+      else outgoing.writeHead(status, problem).end(JSON.stringify({ code, detail: code }))
+    })
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    t.teardown(() => void server.close())
+    return ['-e', `127.0.0.1:${(server.address() as AddressInfo).port}`]
+  }
+  const cutOff = await refusing(503, 'NO_LEADER')
+  const busy = await refusing(429, 'TOO_MANY_BACKUPS')
+  const backup = (...args: string[]) => run(['backup', '-', ...args])
+
+  const whole = await backup(...cutOff, ...on)
+  t.match(whole, { code: 0, stdout: /^SQLite format 3/, stderr: /^the backup contains/ })
+  t.match(await backup(...cutOff), {
+    code: 0,
+    stdout: /^old data$/,
+    stderr: /^warning: gw2 reaches no leader, so the backup lacks .* after log entry 5/,
+  })
+  for (const args of [[...cutOff, '--consistent'], [...cutOff, ...busy], busy])
+    t.match(await backup(...args), { code: 3, stdout: /^$/ }, args.join(' '))
+})
+
 t.test('backup - writes to stdout, unless that is a terminal', async t => {
   const { on } = await agentWithKeys(t)
   t.match(await run([...on, 'backup', '-'], { terminal: true }), { code: 2 })

@@ -217,9 +217,10 @@ t.test('a backup is refused if the data is older than requested, or incomplete',
   const { node, tcp, unix } = await serve(t, { backup: source })
   node.leader = null
   node.stalenessMs = 2000
-  t.equal((await request(tcp, `${ASK}?consistent`)).status, 503)
+  for (const query of ['', '?consistent', '?consistent&stale'])
+    t.match(await request(tcp, ASK + query), { status: 503, body: /NO_LEADER/ }, query)
   t.equal((await request(tcp, `${ASK}?max_stale=1s`)).status, 503)
-  t.equal((await request(tcp, ASK, { headers: ['X-Raft-Min-Index: 1'] })).status, 504)
+  t.equal((await request(tcp, `${ASK}?stale`, { headers: ['X-Raft-Min-Index: 1'] })).status, 504)
   t.equal((await request(unix, ASK)).status, 403)
   t.equal((await request(tcp, ASK, { headers: ['X-Raft-Hop: 1'] })).status, 403)
   t.equal((await request(tcp, `HEAD ${BACKUP}`)).status, 405)
@@ -238,8 +239,8 @@ t.test('a backup is refused if the data is older than requested, or incomplete',
   t.match(await request(tcp, ASK), refused)
   node.installing = false
   t.equal(seen.begun, 0)
-  t.equal((await request(tcp, ASK)).status, 200, 'works without a leader')
-  t.equal((await request(tcp, `${ASK}?stale`)).status, 200)
+  t.equal((await request(tcp, `${ASK}?stale`)).status, 200, 'works without a leader')
+  t.equal((await request(tcp, `${ASK}?max_stale=3s`)).status, 200)
 })
 
 function makeGate(): { open: () => void; promise: Promise<void> } {
