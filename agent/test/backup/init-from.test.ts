@@ -5,6 +5,7 @@ import { existsSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileS
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import t from 'tap'
+import { TOKENS } from '../../src/access/tokens/acl.ts'
 import { createRecoveryKey } from '../../src/backup/archive/archive.ts'
 import { DirectoryStorage } from '../../src/backup/storage/directory.ts'
 import { StoreKey } from '../../src/platform/key-file.ts'
@@ -80,7 +81,9 @@ async function series() {
   const place = temporaryDirectory(t)
   const writer = new SeriesWriter(new DirectoryStorage(place), recoveryKey.recipient)
   writer.keyFile = oldKey.line()
-  writer.agentJson = JSON.stringify({
+  // A backup of 1.8.0 has the byte order mark of its agent.json.
+  writer.agentJson = '\ufeff'
+  writer.agentJson += JSON.stringify({
     node_id: 'gw1',
     server: { address: '10.9.9.9:8185', allowed_hosts: ['kv.example'] },
     structure: { enabled: true },
@@ -105,8 +108,13 @@ async function stateOf({ places }: { readonly places: { readonly data: string } 
   const identity = JSON.parse(readFileSync(join(places.data, 'identity.json'), 'utf8'))
   const { configuration } = await machine.open(identity)
   const { row } = machine.query({ kind: 'get', key: Buffer.from('colour') })
+  const tokens = await TOKENS.ids(machine)
   await machine.close()
-  return { colour: `${Buffer.from(row?.value ?? [])}`, ...decodeConfiguration(configuration) }
+  return {
+    tokens,
+    colour: `${Buffer.from(row?.value ?? [])}`,
+    ...decodeConfiguration(configuration),
+  }
 }
 
 const whole = await series()
@@ -154,6 +162,41 @@ t.test('--at reaches a moment between two entries of a log file', async t => {
   const ran = await host.setUp('init', '--from', whole.place, ...KEY, ...at(5.5), '--name', 'b')
   t.match(ran.stdout, 'as of 2025-03-01T12:05:30.000Z, log entry 5')
   t.strictSame([(await stateOf(host)).colour, host.config.clusterName], ['5', 'b'])
+})
+
+t.test('--at revives no token that was revoked later', async t => {
+  const token = (name: string, role: 'admin' | 'client' = 'admin') =>
+    TOKENS.set(name, { version: 1, name, role, rules: [], hash: name, expiresAt: null })
+  const entries = [
+    [token('kept'), token('narrowed'), token('stolen')],
+    [TOKENS.delete('stolen'), token('narrowed', 'client')],
+    [token('later')],
+  ].map((operations, n) =>
+    commandAt(n + 2, timeOf(n + 2), encodeCommand({ kind: 'transaction', operations })),
+  )
+  const place = temporaryDirectory(t)
+  const writer = new SeriesWriter(new DirectoryStorage(place), recoveryKey.recipient)
+  await writer.full(await fileUpTo(1), { index: 1, timeMs: timeOf(1) })
+  await writer.log(entries.slice(0, 1), timeOf(2))
+  const rest = join(place, await writer.log(entries.slice(1), timeOf(4)))
+  const restored = async (...args: string[]) => {
+    const node = temporaryDirectory(t)
+    const config = writeConfig(node)
+    const { stdout } = await run(['restore', '--from', place, '--config', config, ...KEY, ...args])
+    return { stdout, tokens: (await stateOf({ places: { data: join(node, 'data') } })).tokens }
+  }
+
+  t.strictSame((await restored()).tokens, ['kept', 'later', 'narrowed'])
+  const early = await restored(...at(2))
+  t.strictSame(early.tokens, ['kept', 'narrowed'])
+  t.match(early.stdout, /log entry 2,.*\n.*are left out: stolen\n.*earlier rights: narrowed\n/)
+  truncateSync(rest, 300)
+  const damaged = await restored(...at(2))
+  t.strictSame(damaged.tokens, ['kept', 'narrowed', 'stolen'])
+  t.match(
+    damaged.stdout,
+    `revoked after that time, because the later backup is unusable: cannot read ${rest}`,
+  )
 })
 
 t.test('what cannot be restored leaves the host as it was', async t => {

@@ -41,6 +41,7 @@ import { readCertificatesKey, readRecoveryKeys } from './key-input.ts'
 import { splitOldSettings } from './old-settings.ts'
 import type { RecoveryOptions } from './options.ts'
 import { contentsText, listLine } from './report-text.ts'
+import { dropRevokedTokens } from './revoked-tokens.ts'
 import {
   exactTimeText,
   type ReplayOptions,
@@ -121,7 +122,7 @@ export function withReplayedBackup<Result>(
     const file = join(directory, 'replayed')
     let description: Omit<Recovered, 'file' | 'restoreInto'>
     try {
-      description = await describeRecovery(context, request, replayed)
+      description = await prepareRecovery(context, request, replayed, directory)
       await replayed.replay.writeTo(file)
     } finally {
       await replayed.replay.close()
@@ -215,26 +216,30 @@ async function replayBackup(
   // To reach S3, the command takes the proxy and CA variables of the agent's service.
   if (access.place.kind === 's3')
     adoptNetworkVariables(installationPaths('').environment, process.env)
-  try {
-    return await replaySeries(await openSeries(access, secrets, replayOptions.atMs), replayOptions)
-  } catch (error) {
-    throw error instanceof StorageError ? storageFailure(error) : error
-  }
+  return openSeries(access, secrets, replayOptions.atMs)
+    .then(series => replaySeries(series, replayOptions))
+    .catch(rethrowForOperator)
 }
 
-function storageFailure({ message, isTransient }: StorageError): CommandError {
-  if (!isTransient) return failure(`${message}\nFix this error, then run the command again`)
+/** Gives an error of the storage its advice and exit status. */
+function rethrowForOperator(error: unknown): never {
+  if (!(error instanceof StorageError)) throw error
+  const { message, isTransient } = error
+  if (!isTransient) throw failure(`${message}\nFix this error, then run the command again`)
   const advice = 'The storage is unavailable. Run the same command again when it responds'
-  return new CommandError(EXIT.unsettled, `${message}\n${advice}`, null)
+  throw new CommandError(EXIT.unsettled, `${message}\n${advice}`, null)
 }
 
 /**
  * Builds the report on a replayed backup, and collects the settings and keys for the new cluster.
+ * It also deletes the tokens that were revoked later.
+ * @param directory the temporary directory
  */
-async function describeRecovery(
+async function prepareRecovery(
   context: Context,
   request: RecoveryRequest,
   replayed: ReplayResult,
+  directory: string,
 ): Promise<Omit<Recovered, 'file' | 'restoreInto'>> {
   const { replay, machine, momentMs, settings } = replayed
   const { cluster, index, configured, configuration } = replay
@@ -242,6 +247,8 @@ async function describeRecovery(
   const contents =
     configured.kind === 'keys' ? await context.inspectBackup(configured.stateMachine) : null
   const keyFile = await mergeKeyFiles(context, request, replayed, contents?.keyId ?? null)
+  const later = { machine, directory: join(directory, 'later'), say: request.say }
+  const ofTokens = await dropRevokedTokens(replayed, later).catch(rethrowForOperator)
 
   const { structure } = settings ?? {}
 
@@ -260,7 +267,11 @@ async function describeRecovery(
     machines,
     voters: configuration.members.filter(({ role }) => role === 'voter').length,
     damaged: replayed.damaged,
-    warnings: [...replayed.warnings, ...(keyFile === null ? [MISSING_KEY_WARNING] : [])],
+    warnings: [
+      ...replayed.warnings,
+      ...ofTokens,
+      ...(keyFile === null ? [MISSING_KEY_WARNING] : []),
+    ],
     missing: [
       'your own nginx files: nginx.conf, and all that it includes except the files of config sync',
       ...(contents?.missing ?? []),

@@ -7,7 +7,7 @@ import { mkdir, rm } from 'node:fs/promises'
 import { assert } from '../../lib/pure/assert.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { Configuration } from '../../raft/configuration.ts'
-import { asNodeId, type Entry } from '../../raft/types.ts'
+import { asLogIndex, asNodeId, type Entry } from '../../raft/types.ts'
 import type { BackupInfo } from '../../sdk/engine/state-machine.ts'
 import { type ConfiguredEngine, createStateMachine } from '../../store/engines/registry.ts'
 import { batchEnd, committed } from '../../store/node/applier.ts'
@@ -81,6 +81,14 @@ export class Replay {
       )
       if (machine.checkpointDue?.()) await machine.checkpoint()
     }
+  }
+
+  /** Applies a command that is not from the log, as the next entry. The log's time stays as it is. */
+  async execute(command: Uint8Array): Promise<void> {
+    const machine = this.configured.stateMachine
+    const { index, term, configuration } = machine.applied()
+    const position = { index: asLogIndex(index + 1), term }
+    await machine.apply([{ position, command, timeMs: 0, idempotency: null }], configuration)
   }
 
   /** Writes the current data to a file in the format of `raft-nginx backup FILE`. */

@@ -41,6 +41,8 @@ export interface ReplayResult {
   readonly machine: string
   /** The time of the data in Unix ms, or null if the backup has no time. */
   readonly momentMs: number | null
+  /** The series, if the replay was to stop at a chosen time. */
+  readonly continuedBy: Series | null
   /** The key files in the backup, newest first. */
   readonly keyFiles: readonly string[]
   /** The `agent.json` of the member that has made the backup, or null if the backup has none. */
@@ -66,7 +68,7 @@ export async function replayFile(file: string, options: ReplayOptions): Promise<
   await copyBackup(file, copy, machine)
   const replay = await Replay.open(machine, join(directory, 'machine'), { file, copy })
   const noLabel = { momentMs: null, keyFiles: [], settings: null }
-  return { replay, machine, ...noLabel, damaged: [], warnings: [] }
+  return { replay, machine, ...noLabel, continuedBy: null, damaged: [], warnings: [] }
 }
 
 /** Loads the newest readable full backup before `atMs`, and applies the log up to that time. */
@@ -116,6 +118,7 @@ export async function replaySeries(series: Series, options: ReplayOptions): Prom
   return {
     ...loaded,
     momentMs: Math.min(endMs, atMs ?? endMs),
+    continuedBy: atMs === null ? null : series,
     keyFiles: [...keyFiles].reverse(),
     warnings: endWarnings(backup, endMs, atMs),
   }
