@@ -106,7 +106,7 @@ export const deployRequest = z
           .string()
           .regex(MACHINE_NAME)
           .optional()
-          .describe('Used if the code does not load without its stored secrets.'),
+          .describe('Without "name", code that calls itself otherwise is refused.'),
       })
       .optional()
       .describe('In the place of "bundle", for assets and large code.'),

@@ -224,6 +224,15 @@ t.test('code that claims another name gets neither data nor secrets', { skip }, 
   t.match(await deploy('shop', computed), { code: 1, stderr })
   t.match(await succeed('shop', leader, 'machine', 'logs', 'shop'), "sees undefined [ 'of-shop' ]")
   t.match(await deploy('admin', computed, '--name', 'shop'), { code: 1, stderr })
+  const renamed = (name: string) =>
+    sourceOf("'shop'", `const rename = machine => Object.assign(machine, { name: '${name}' })`)
+      .replace('default defineMachine', 'default rename(defineMachine')
+      .concat(')')
+  t.match(await deploy('admin', renamed('bank'), '--dry-run'), {
+    code: 1,
+    stderr: /calls itself "bank", but its source says "shop".*--name bank/,
+  })
+  t.match(await deploy('admin', renamed('stall'), '--name', 'stall', '--dry-run'), { code: 0 })
 
   const inMemory = machineOf(
     'shop-counter',

@@ -117,6 +117,12 @@ export class DeploymentRun {
       ),
     )
     const name = typeof first === 'string' ? first : first.name
+    // An imported library can change the name, and would get the secrets and data of that machine. `dev` has only one machine.
+    const stated = context.standby ? null : await this.#code.nameInSource()
+    if (stated !== null && stated !== name)
+      throw new DeploymentRefused(
+        `the state machine calls itself "${name}", but its source says "${stated}". If that is intended, add --name ${name}`,
+      )
     this.#name = name
     const machine = context.machineOf(name)
     const env = await refusing(this.#secrets.read(name))
