@@ -60,6 +60,14 @@ export function printResult(
   context.stdout.write(`${line}\n`)
 }
 
+/**
+ * Whether a command that writes may print stored content, which may be a secret: only at a terminal
+ * or in a preview. The output of a script may end up in a log.
+ */
+export function mayShowContent({ preview, stderr, json }: Context): boolean {
+  return preview || (stderr.isTTY === true && !json)
+}
+
 /** Joins lines. A line break within one is escaped, so that a user's text cannot pass for a line of the command. */
 export function joinLines(lines: readonly string[]): string {
   return lines.map(harmlessLine).join('\n')

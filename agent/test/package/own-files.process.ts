@@ -93,9 +93,12 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
     },
     async 'the files arrive unchanged, and visitors lose no request'(t) {
       await underVisitors(t, hosts, async () => {
+        const preview = await gw1.run(`${PUSH} --preview`)
+        t.match(preview, '+add_header X-Version one;')
+        t.notMatch(preview, 'BEGIN PRIVATE KEY')
         const printed = await gw1.run(PUSH)
         t.match(printed, 'replaces /etc/nginx/nginx.conf on gw2')
-        t.match(printed, '+add_header X-Version one;')
+        t.notMatch(printed, '+add_header X-Version one;')
         t.notMatch(printed, 'BEGIN PRIVATE KEY')
         t.strictSame(await onAll(FILES), [before[0], before[0], before[0]])
         t.match(await served(), each(/^200 one .*number1/s))

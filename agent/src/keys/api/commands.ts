@@ -15,7 +15,7 @@ import { did, reportChange, stateBefore } from '../../cli/changes.ts'
 import { commandErrorOf } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
-import { type Context, parseCount, printResult } from '../../cli/context.ts'
+import { type Context, mayShowContent, parseCount, printResult } from '../../cli/context.ts'
 import { bufferOf } from '../../lib/os/buffers.ts'
 import { parseDuration } from '../../lib/pure/duration.ts'
 import { countOf, firstLines } from '../../lib/pure/format.ts'
@@ -249,13 +249,9 @@ function previewPut(key: string, old: Entry | null, { cas, ttl }: WriteOptions):
   return cas === undefined || cas === (old?.modifyIndex ?? 0) ? undefined : null
 }
 
-/**
- * Describes a value, which may be a secret. Only a terminal or a preview shows the value itself.
- * The output of a script may end up in a log, so it gets only the size.
- */
-function valueText({ preview, stderr, json }: Context, bytes: Uint8Array): string {
-  const isReadByPerson = preview || (stderr.isTTY === true && !json)
-  const isShown = isReadByPerson && bytes.length <= SHOWN_BYTES_MAX && isUtf8(bytes)
+/** Describes a value, which may be a secret. A script gets only its size. */
+function valueText(context: Context, bytes: Uint8Array): string {
+  const isShown = mayShowContent(context) && bytes.length <= SHOWN_BYTES_MAX && isUtf8(bytes)
   return isShown ? JSON.stringify(bufferOf(bytes).toString()) : countOf(bytes.length, 'byte')
 }
 

@@ -15,6 +15,7 @@ import type { RulesByKind } from '../changes/plan/snapshot.ts'
 import type { RuleFields } from '../model/rules/api-types.ts'
 import { matcherKeys } from '../model/sites/command-words.ts'
 import { pathKey, poolsOf } from '../model/sites/parts.ts'
+import { maskSecrets } from '../model/sites/secrets.ts'
 import type { SiteSpec } from '../model/sites/site.ts'
 import { type Backend, byOrder, declaredForm } from './declared.ts'
 import type { Plan, Step } from './plan.ts'
@@ -26,7 +27,9 @@ const VALUE_CHARS_MAX = 200
  * The values of these fields are hidden: hashes, tokens for backends and long texts do not belong
  * in a CI log.
  */
-const HIDDEN_VALUE_FIELDS = /(?:^|\.)(?:users\.|requestHeaders\.|ca$|page$)/
+const HIDDEN_VALUE_FIELDS = /(?:^|\.)(?:users\.|requestHeaders\.|params\.|ca$|page$)/
+/** A part of these fields may be secret: the query of a URL, or the value of a condition. */
+const PARTLY_HIDDEN_FIELDS = /(?<=^|\.)(?:url|check(?:\.path)?|header|cookie|match)$/
 
 /** An entry's fields as text, by names such as `check.path`. */
 type FieldTexts = ReadonlyMap<string, string>
@@ -83,16 +86,18 @@ function fieldChanges(
     const current = after.get(name)
     if (old === current) return []
     if (action !== 'change') return `${name} ${valueText(name, old ?? current)}`
-    return old && current && HIDDEN_VALUE_FIELDS.test(name)
-      ? `${name} changes`
-      : `${name} ${valueText(name, old)} → ${valueText(name, current)}`
+    const from = valueText(name, old)
+    const to = valueText(name, current)
+    return from === to ? `${name} changes` : `${name} ${from} → ${to}`
   })
 }
 
 function valueText(name: string, value: string | undefined): string {
   if (value === undefined) return 'none'
   if (HIDDEN_VALUE_FIELDS.test(name)) return '(not shown)'
-  return value.length > VALUE_CHARS_MAX ? `${value.slice(0, VALUE_CHARS_MAX)}…` : value || '""'
+  const [field] = PARTLY_HIDDEN_FIELDS.exec(name) ?? []
+  const text = field ? (maskSecrets({ [field]: value })[field] as string) : value
+  return text.length > VALUE_CHARS_MAX ? `${text.slice(0, VALUE_CHARS_MAX)}…` : text || '""'
 }
 
 /** Returns an entry's fields as strings. Nested fields get names such as `check.path`. */

@@ -10,7 +10,14 @@ import { reportChange } from '../../cli/changes.ts'
 import { jsonRequest } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { usageError } from '../../cli/command-error.ts'
-import { type Context, formatTable, joinLines, parseCount, printResult } from '../../cli/context.ts'
+import {
+  type Context,
+  formatTable,
+  joinLines,
+  mayShowContent,
+  parseCount,
+  printResult,
+} from '../../cli/context.ts'
 import { meantBy } from '../../lib/os/nearest.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { countOf, firstLines } from '../../lib/pure/format.ts'
@@ -19,6 +26,7 @@ import { authorText, countsText, titleOf, totalOf } from '../../types/change-wor
 import {
   CHANGES_PATH,
   type Change,
+  type ChangedObject,
   type ChangeList,
   DIFF_PATH,
   type Difference,
@@ -35,6 +43,7 @@ import { acceptedBody } from '../changes/cli/send.ts'
 import { submit } from '../changes/cli/submit.ts'
 import { reportAndConfirm } from '../changes/cli/wait.ts'
 import { objectLines } from '../model/change-text/object-lines.ts'
+import { withoutSecrets } from './fold.ts'
 import type { Point } from './reader.ts'
 
 interface LogOptions {
@@ -332,17 +341,24 @@ function changeLines(change: Change): string[] {
   return [`change ${number}: ${titleOf(change)}`, ...formatTable(facts).split('\n')]
 }
 
+/** Leaves out what does not belong in a script's log: the secrets of a rule, and the lines of a file. */
+function forScript({ before, after, ...rest }: ChangedObject): ChangedObject {
+  const withoutPatch = (fields: typeof before): typeof before => fields && { ...fields, patch: '' }
+  return withoutSecrets({ ...rest, before: withoutPatch(before), after: withoutPatch(after) })
+}
+
 /**
  * Returns the lines that report an undo or a rollback, or its preview.
  * @param what names what was taken back, such as `change 412`
  */
-export function revertedLines({ preview }: Context, result: Reverted, what: string): string[] {
+export function revertedLines(context: Context, result: Reverted, what: string): string[] {
+  const { preview } = context
   // `change` is the number of the new change. `left` has a sentence for each object that stays as
   // it is.
   const { change, total, counts, left } = result
   if (total === 0) return [`unchanged: nothing is left to undo of ${what}`, ...left]
   const objects = preview ? result.objects : result.objects.slice(0, RESTORED_SHOWN)
-  const lines = objects.flatMap(objectLines)
+  const lines = (mayShowContent(context) ? objects : objects.map(forScript)).flatMap(objectLines)
   const end = change === undefined ? '' : `. This is change ${change}`
   return [
     ...firstLines(lines, lines.length, total - objects.length),

@@ -35,6 +35,8 @@ async function twoColleagues(t: Test) {
   const a = join(root, 'a')
   const b = join(root, 'b')
   const sync = (...args: string[]) => run(['-e', base, 'config-sync', ...args])
+  const atTerminal = (...args: string[]) =>
+    run(['-e', base, 'config-sync', ...args], { terminal: true })
   const send = async (method: string, path: string, body?: string | object, token?: string) => {
     const answer = await fetch(`${base}/v1/${path}`, {
       method,
@@ -53,9 +55,13 @@ async function twoColleagues(t: Test) {
       warning: null,
       since: 1,
     })
-  t.match(await sync('push', a), { code: 0, stdout: /^1 changes, index \d+\n$/, stderr: /^\+1$/m })
+  t.match(await atTerminal('push', a), {
+    code: 0,
+    stdout: /^1 changes, index \d+\n$/,
+    stderr: /^\+1$/m,
+  })
   cpSync(a, b, { recursive: true })
-  return { base, a, b, sync, send, stored, report }
+  return { base, a, b, sync, atTerminal, send, stored, report }
 }
 
 function write(directory: string, name: string, content: string | Buffer): void {
@@ -64,7 +70,7 @@ function write(directory: string, name: string, content: string | Buffer): void 
 }
 
 t.test('files that exceed a request are stored in parts', async t => {
-  const { base, a, b, sync, send, stored } = await twoColleagues(t)
+  const { base, a, b, sync, atTerminal, send, stored } = await twoColleagues(t)
   const companion = new LocalAgent({
     endpoint: parseEndpoint(base),
     signal: new AbortController().signal,
@@ -83,7 +89,7 @@ t.test('files that exceed a request are stored in parts', async t => {
   const second = Buffer.alloc(9_000_000, '10.0.0.0/8 DE;\n')
   write(a, 'files/geo', first)
   t.match(await sync('push', a, '--preview'), { code: 0 })
-  t.match(await sync('push', a), { code: 0, stderr: '(not shown: large)' })
+  t.match(await atTerminal('push', a), { code: 0, stderr: '(not shown: large)' })
   t.ok((await stored('files/geo')).length < 200, 'the key is small')
   t.ok((await installed('files/geo'))?.equals(first))
   t.match(await sync('push', a), { code: 0, stdout: /^0 changes/ })
@@ -101,7 +107,11 @@ t.test('files that exceed a request are stored in parts', async t => {
   t.match(await sync('push', a), { code: 0, stdout: /^40 changes/ })
   t.equal(`${await installed('files/100')}`, lines(100))
   write(a, 'files/100', `${lines(100)}new\n`)
-  t.match(await sync('push', a), { code: 0, stderr: /^ # 100\n\+new$/m }, 'a diff has the lines')
+  t.match(
+    await atTerminal('push', a),
+    { code: 0, stderr: /^ # 100\n\+new$/m },
+    'a diff has the lines',
+  )
 
   const files = [{ name: 'files/lost', content: stubOf(Buffer.from('lost')).toString('base64') }]
   t.match(await send('POST', 'structure/push', { files }), { status: 409, text: 'are missing' })
@@ -111,16 +121,22 @@ t.test("a push does not undo a colleague's change, unless it is forced", async t
   const { a, b, sync, send, stored } = await twoColleagues(t)
   write(a, 'upstreams/shop.json', '["127.0.0.1:1"]\n')
   await sync('push', a, '--author', 'ann', '-m', 'Add the shop')
-  const refusal = { code: 1, stderr: /started from index \d+.*push by ann.*\+\["127.0.0.1:1"\]/s }
+  const refusal = { code: 1, stderr: /started from index \d+.*push by ann.*added upstreams\/shop/s }
   t.match(await sync('push', b, '--delete'), refusal)
-  t.match(await sync('push', b, '--delete', '--dry-run'), refusal)
+  t.match(await sync('push', b, '--delete', '--dry-run'), {
+    code: 1,
+    stderr: /started from index \d+.*push by ann.*\+\["127.0.0.1:1"\]/s,
+  })
   write(b, 'files/two', '2\n')
   t.match(await sync('push', b), { code: 0, stderr: 'kept: upstreams/shop.json' })
   t.match(await sync('push', b, '--delete'), refusal, 'a push in between does not hide the change')
   await send('PUT', 'kv/nginx/files/one', 'plain\n')
-  t.match(await sync('push', b), { code: 1, stderr: /written as a key.*\n-1\n\+plain\n/s })
+  t.match(await sync('push', b, '--preview'), {
+    code: 1,
+    stderr: /written as a key.*\n-1\n\+plain\n/s,
+  })
   await send('DELETE', 'kv/nginx/files/one')
-  t.match(await sync('push', b), { code: 1, stderr: '+++ /dev/null' })
+  t.match(await sync('push', b, '--preview'), { code: 1, stderr: '+++ /dev/null' })
   t.match(await sync('push', b, '--delete', '--force'), { code: 0 })
   t.equal(await stored('files/one'), '1\n')
   t.match(
@@ -162,7 +178,7 @@ t.test("a directory without a base does not delete a colleague's file", async t 
   write(a, 'upstreams/shop.json', '["127.0.0.1:1"]\n')
   await sync('push', a)
   write(b, 'files/one', 'new\n')
-  const refusal = { code: 1, stderr: /is not based on a pull.*\+\["127.0.0.1:1"\]/s }
+  const refusal = { code: 1, stderr: /is not based on a pull.*added upstreams\/shop/s }
   t.match(await sync('push', b, '--delete'), refusal)
   t.match(await sync('push', b, '--delete', '--author', 'bob'), refusal)
   t.equal(await stored('files/one'), '1\n', 'nothing was written')
@@ -184,7 +200,7 @@ t.test("each name of the command refuses to overwrite other people's changes", a
 })
 
 t.test('pull keeps local work, and no diff shows a private key', async t => {
-  const { a, b, sync, send, stored } = await twoColleagues(t)
+  const { a, b, sync, atTerminal, send, stored } = await twoColleagues(t)
   write(a, 'certs/a.key', pem('SECRET'))
   write(a, 'files/both.pem', Buffer.from(`\ufeff${pem('SECRET')}`, 'utf16le'))
   write(a, 'files/one', 'of a\x1b[2J\n')
@@ -195,14 +211,14 @@ t.test('pull keeps local work, and no diff shows a private key', async t => {
     ['diff'],
     ['diff', '2', '1'],
     ['diff', b],
-    ['push', b, '--delete'],
+    ['push', b, '--delete', '--preview'],
   ]) {
-    const { stdout, stderr } = await sync(...args)
+    const { stdout, stderr } = await atTerminal(...args)
     t.match(stdout + stderr, /private key.*private key.*of a\\u001b/s)
     t.notMatch(stdout + stderr, 'SECRET')
   }
   await send('PUT', 'kv/nginx/.git/config', 'x')
-  t.match(await sync('pull', b), { code: 1, stderr: '-of b' })
+  t.match(await atTerminal('pull', b), { code: 1, stderr: '-of b' })
   t.match(await sync('pull', b, '--keep'), { code: 0 })
   t.equal(statSync(join(b, 'certs/a.key')).mode & 0o777, 0o600)
   t.notOk(existsSync(join(b, '.git')))
@@ -212,6 +228,29 @@ t.test('pull keeps local work, and no diff shows a private key', async t => {
   await sync('pull', a, '--force')
   t.equal(readFileSync(join(a, 'files/one'), 'utf8'), 'of b\n')
 })
+
+t.test(
+  "a script's log gets the names of changed files, but their lines only in a preview",
+  async t => {
+    const { base, a, b, sync } = await twoColleagues(t)
+    write(b, 'files/one', 'of b\n')
+    const pushed = async () => (await run(['-e', base, 'log', '--json'])).stdout
+    write(a, 'files/one', 'password SECRET\n')
+    const check = async (code: number, ...args: string[]) => {
+      const preview = await run(['-e', base, ...args, '--preview'])
+      t.match(preview.stdout + preview.stderr, 'SECRET', `${args[0]} ${args[1]} --preview`)
+      const ran = await run(['-e', base, ...args])
+      t.equal(ran.code, code, ran.stderr)
+      t.match(ran.stdout + ran.stderr, 'files/one')
+      t.notMatch(ran.stdout + ran.stderr, 'SECRET')
+    }
+    await check(0, 'config-sync', 'push', a)
+    await check(1, 'config-sync', 'push', b)
+    await check(1, 'config-sync', 'pull', b)
+    t.notMatch(JSON.stringify(await sync('push', b, '--json')), 'SECRET')
+    await check(0, 'undo', `${JSON.parse(await pushed()).changes[0].number}`)
+  },
+)
 
 t.test('pull takes a directory with nginx.conf and etc/, and leaves those alone', async t => {
   const { a, b, sync } = await twoColleagues(t)

@@ -4,6 +4,8 @@ import { maskSecrets } from '../../../src/sites/model/sites/secrets.ts'
 import { run } from '../../cli/harness.ts'
 import { realAgent } from '../../server/http/real-agent.ts'
 
+t.setTimeout(120_000)
+
 t.test('the definition', async t => {
   for (const [given, masked = given] of [
     [
@@ -125,8 +127,56 @@ t.test('a monitor finds no secret', async t => {
   const [{ number }] = JSON.parse((await send(admin, '/v1/changes')).text).changes
   t.match(await must(monitor, `diff ${number}`), 'secrets (hidden) → (changed)')
   t.match(await must(admin, `diff ${number}`), /SECRET1.*SECRETX/s, 'an admin sees the values')
-  await must(admin, `undo ${number}`)
+  t.notMatch(await must(admin, `undo ${number}`), 'SECRET', "nor does a script's log")
   t.match(await must(admin, 'site show a.example'), 'SECRET1')
   const copied = await write([{ kind: 'redirect', id: '/copy', rule: { to: '/new?(hidden)' } }])
   t.match(copied, { status: 400, text: 'only a placeholder' })
+})
+
+t.test('the plan of a file has no secret', async t => {
+  const { base } = await realAgent(t)
+  const file = (secret: string) => `
+sites:
+  a.example:
+    tls: off
+    directory: /var/www/a
+    php: [127.0.0.1:1]
+    check: /up?k=${secret}
+    params: { DB_PASSWORD: ${secret} }
+    access: { service: { url: 'http://127.0.0.1:2/ok?k=${secret}' } }
+pools:
+  web: { servers: [127.0.0.1:1], check: { path: '/up?k=${secret}' } }
+  next: [127.0.0.1:2]
+rules:
+  canary:
+    web: { to: next, header: X-Beta=${secret}, cookie: beta=${secret} }
+  limit:
+    slow: { rate: 1/s, match: ['header:X-Plan=${secret}'] }
+`
+  for (const [secret, line] of [
+    ['SECRET1', 'header X-Beta=(hidden)'],
+    ['SECRET2', 'params.DB_PASSWORD changes'],
+  ] as const) {
+    const { stdout, stderr } = await run(['-e', base, 'apply', '-', '--force'], {
+      stdin: file(secret),
+    })
+    t.match(stdout + stderr, line)
+    t.notMatch(stdout + stderr, 'SECRET')
+  }
+})
+
+t.test('site set shows secrets only at a terminal and in a preview', async t => {
+  const { base } = await realAgent(t)
+  for (const [flags, terminal, line] of [
+    ['--no-tls --to 127.0.0.1:1 --request-header X-Key:SECRET1', false, 'X-Key (hidden)'],
+    ['--request-header X-Key:SECRET2', false, 'X-Key is replaced'],
+    ['--request-header X-Key:SECRET3 --preview', false, 'X-Key SECRET2 → SECRET3'],
+    ['--request-header X-Key:SECRET4', true, 'X-Key SECRET2 → SECRET4'],
+    ['--unset request-header:X-Key', false, 'X-Key (hidden) → none'],
+  ] as const) {
+    const words = `site set a.example --force --wait 0.1 ${flags}`.split(' ')
+    const { stdout, stderr } = await run(['-e', base, ...words], { terminal })
+    t.match(stdout, line)
+    t.equal((stdout + stderr).includes('SECRET'), line.includes('SECRET'), flags)
+  }
 })

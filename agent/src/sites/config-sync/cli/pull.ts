@@ -9,7 +9,7 @@ import { chmodSync, existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs
 import { dirname, join } from 'node:path'
 import { did, reportChange } from '../../../cli/changes.ts'
 import { failure } from '../../../cli/command-error.ts'
-import { type Context, printResult } from '../../../cli/context.ts'
+import { type Context, mayShowContent, printResult } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import type { FileChange } from '../api-types.ts'
 import { fetchWhole, partReader } from '../companion/agent.ts'
@@ -69,7 +69,7 @@ export async function pull(
       conflicts.includes(name),
     )
     throw failure(
-      `these files were changed both in ${directory} (-) and in the cluster (+):\n${formatDiff(diff)}\nNo file was written. Merge the changes by hand and pull with --keep, or take the cluster's version with --force`,
+      `these files were changed both in ${directory} (-) and in the cluster (+):\n${formatDiff(diff, mayShowContent(context))}\nNo file was written. Merge the changes by hand and pull with --keep, or take the cluster's version with --force`,
     )
   }
 

@@ -17,7 +17,7 @@ import type { Command } from 'commander'
 import { confirmLosses } from '../../../cli/ask.ts'
 import { did, PREVIEW_NOTICE } from '../../../cli/changes.ts'
 import { CommandError, failure, usageError } from '../../../cli/command-error.ts'
-import { type Context, printResult } from '../../../cli/context.ts'
+import { type Context, mayShowContent, printResult } from '../../../cli/context.ts'
 import { claimedAuthor } from '../../../cli/notes.ts'
 import { whyConfigSyncWaits } from '../../../host/config-sync.ts'
 import { harmlessLine } from '../../../lib/pure/harmless.ts'
@@ -284,9 +284,10 @@ function buildPushRequest(
   }
 }
 
-function printDiff({ stderr, json }: Context, { diff, stored, local, edits, source }: Plan): void {
+function printDiff(context: Context, { diff, stored, local, edits, source }: Plan): void {
+  const { stderr, json } = context
   if (json) return
-  if (diff.length > 0) stderr.write(`${formatDiff(diff)}\n`)
+  if (diff.length > 0) stderr.write(`${formatDiff(diff, mayShowContent(context))}\n`)
   const excluded = source === null ? [] : excludedPaths(source)
   if (excluded.length > 0)
     stderr.write(`excluded, so each host keeps what it has: ${harmlessLine(excluded.join(', '))}\n`)

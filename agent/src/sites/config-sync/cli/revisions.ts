@@ -99,7 +99,7 @@ export async function diff(
   { exitCode }: { readonly exitCode?: boolean },
 ): Promise<void> {
   const files = await fetchDiff(context, first, second)
-  printResult(context, { files }, formatDiff(files) || 'no changes')
+  printResult(context, { files }, formatDiff(files, true) || 'no changes')
   if (exitCode && files.length > 0) throw new CommandError(EXIT.failed, '', null)
 }
 

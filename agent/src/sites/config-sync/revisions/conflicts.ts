@@ -36,10 +36,10 @@ export interface Push {
 export async function checkConflicts(
   store: RevisionStore,
   push: Push,
-  isForced: boolean,
+  { force, dryRun }: Pick<PushRequest, 'force' | 'dryRun'>,
 ): Promise<Pick<Revision, 'forced' | 'replaced'>> {
   const unseen = await findUnseen(store, push)
-  if (unseen.length > 0 && !isForced) throw await conflictRefusal(store, push, unseen)
+  if (unseen.length > 0 && !force) throw await conflictRefusal(store, push, unseen, dryRun)
   const lastChanges = new Map(push.state.head.lastChanges)
   return {
     forced: unseen,
@@ -76,11 +76,12 @@ function hasSameAuthor(last: LastChange, { author, token }: RevisionDraft): bool
   return (author !== '' || token !== null) && last.author === author && last.token === token
 }
 
-/** Creates the refusal that says who has changed the files, and how. */
+/** Creates the refusal that says who has changed the files. Only a preview gets the changed lines, which may have secrets. */
 async function conflictRefusal(
   store: RevisionStore,
   { state, edits, base }: Push,
   names: readonly string[],
+  isPreview: boolean,
 ): Promise<ConfigSyncRefusal> {
   const onlyConflicting = <T>(all: ReadonlyMap<string, T>) =>
     new Map([...all].filter(([name]) => names.includes(name)))
@@ -93,7 +94,7 @@ async function conflictRefusal(
       ? 'this push is not based on a pull, and would overwrite these changes of others:'
       : `this push started from index ${base.index}, and would undo these changes of others:`,
     ...names.map(name => harmlessLine(`  ${name}: ${describeLastChange(lastChanges.get(name))}`)),
-    formatDiff(await diffFiles(before, onlyConflicting(state.files), store.parts.read)),
+    formatDiff(await diffFiles(before, onlyConflicting(state.files), store.parts.read), isPreview),
     'Nothing was written. Fetch these changes with "config-sync pull", or overwrite them with --force',
   ]
   return conflict(lines.join('\n'))

@@ -126,8 +126,15 @@ function wholeFileHunk(before: string, after: string) {
   return { oldStart: 1, oldLines: old.length, newStart: 1, newLines: next.length, lines }
 }
 
-/** Formats a unified diff for a terminal. */
-export function formatDiff(diffs: readonly FileDiff[]): string {
+/**
+ * Formats a unified diff.
+ * @param showsLines if false, the result only names the files, because their lines may have secrets
+ */
+export function formatDiff(diffs: readonly FileDiff[], showsLines: boolean): string {
+  if (!showsLines) {
+    const names = diffs.map(({ name, kind }) => `${kind} ${harmlessLine(name)}`)
+    return [...names, '(--preview shows the changed lines)'].join('\n')
+  }
   const lines = diffs.flatMap(({ name, kind, patch, hidden }) => {
     const withoutPatch = kind === 'changed' ? '(only the encoding differs)' : '(empty)'
     return [

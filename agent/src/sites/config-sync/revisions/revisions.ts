@@ -206,7 +206,7 @@ export class Revisions {
       refuseDuringTrial(state)
       const edits = editsBetween(state.files, withEdits(state.files, requestedEdits))
       const push = { state, draft: unchecked, edits, base }
-      const draft = { ...unchecked, ...(await checkConflicts(this.store, push, request.force)) }
+      const draft = { ...unchecked, ...(await checkConflicts(this.store, push, request)) }
       replaced = draft.replaced
 
       if (edits.size === 0 || request.dryRun) return

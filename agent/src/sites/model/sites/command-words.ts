@@ -106,16 +106,23 @@ export function optionLines(fields: object): string[] {
   return ofFlags([...FLAGS], fields).map(([name, { text }]) => `${name} ${text}`)
 }
 
-/** Such as `limit 100/s → 200/s` and `/api: cache none → on`. */
-export function changeLines(before: SiteSpec, after: SiteSpec): string[] {
+/**
+ * Such as `limit 100/s → 200/s` and `/api: cache none → on`.
+ * @param mask returns a site with the values that the lines show
+ */
+export function changeLines(
+  before: SiteSpec,
+  after: SiteSpec,
+  mask: (spec: SiteSpec) => SiteSpec = spec => spec,
+): string[] {
   const old = settingsOf(before)
   const all = settingsOf(after)
+  const shownVersions = [before, after].map(spec => settingsOf(mask(spec)))
   const lines = [...new Set([...all.keys(), ...old.keys()])].flatMap(key => {
     const names = new Set([...(all.get(key)?.keys() ?? []), ...(old.get(key)?.keys() ?? [])])
     return [...names].flatMap(name => {
-      const from = old.get(key)?.get(name)
-      const to = all.get(key)?.get(name)
-      if (isSame(from, to)) return []
+      if (isSame(old.get(key)?.get(name), all.get(key)?.get(name))) return []
+      const [from, to] = shownVersions.map(settings => settings.get(key)?.get(name))
       return `${key && `${key}: `}${changeText(name, from, to)}`
     })
   })

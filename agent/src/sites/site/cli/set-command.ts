@@ -8,15 +8,16 @@ import { confirmLosses, YES_OPTION } from '../../../cli/ask.ts'
 import { did, reportChange } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
-import { type Context, parseSeconds } from '../../../cli/context.ts'
+import { type Context, mayShowContent, parseSeconds } from '../../../cli/context.ts'
 import { inheritedLines } from '../../changes/cli/confirm.ts'
 import { readInput } from '../../changes/cli/input.ts'
 import { retryOnConflict } from '../../changes/cli/submit.ts'
 import { withInheritanceStated } from '../../model/sites/access.ts'
 import type { SiteChanged } from '../../model/sites/api-types.ts'
 import type { AccountBinding } from '../../model/sites/certificate.ts'
-import { commandLine } from '../../model/sites/command-words.ts'
+import { changeLines, commandLine, settingLines } from '../../model/sites/command-words.ts'
 import { locationsOf } from '../../model/sites/parts.ts'
+import { maskSecrets } from '../../model/sites/secrets.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
 import { editSpec } from './edit.ts'
 import { addSiteFlags, type FlagStep, readInputs } from './options.ts'
@@ -140,8 +141,11 @@ async function awaitAndReport(
     !preview && before && removesBackend(before, site.spec)
       ? [`to undo this: ${commandLine(name, before, site.spec)}`]
       : []
+  const changes = mayShowContent(context)
+    ? changed.changes
+    : maskedChanges(before, changed.site.spec)
   const summary = [
-    ...headlineOf(context, changed),
+    ...headlineOf(context, { ...changed, changes }),
     ...siteStatusLines(site, { isPreview: preview }),
     ...undo,
   ]
@@ -162,6 +166,10 @@ async function awaitAndReport(
   // received that backend's addresses yet. So the gateways are asked now.
   if (status === changed.site) await awaitGateways(context, changed)
   await awaitTlsPorts(context, [[before, site.spec]])
+}
+
+function maskedChanges(before: SiteSpec | null, after: SiteSpec): string[] {
+  return before ? changeLines(before, after, maskSecrets) : settingLines(maskSecrets(after))
 }
 
 /** Returns the first lines of the output, which list the changes. They share a line if they fit. */
