@@ -5,6 +5,7 @@ import flush from './handlers/flush.ts'
 import generation from './handlers/generation.ts'
 import headersAreCommon from './handlers/headers-are-common.ts'
 import hostAndPort from './handlers/host-and-port.ts'
+import isAged from './handlers/is-aged.ts'
 import keepPrivate from './handlers/keep-private.ts'
 import noteTags from './handlers/note-tags.ts'
 import preventGzip from './handlers/prevent-gzip.ts'
@@ -21,6 +22,7 @@ export default {
   noteTags,
   keepPrivate,
   headersAreCommon,
+  isAged,
   answer,
   signIn,
   refuse,

@@ -371,6 +371,24 @@ t.test('the cache, and what other caches are told', async t => {
       t.equal((await countOf('ann')) === (await countOf('bob')), isShared, url)
     }
 
+    for (const [age, headers, isStored] of [
+      ['0', replying('max-age=600'), true],
+      ['60', replying('max-age=600'), true],
+      ['61', replying('max-age=600'), false],
+      ['700', replying('public, Max-Age=600'), false],
+      ['61', replying('max-age=5, s-maxage=6000'), true],
+      ['61', replying('max-age=6000, s-maxage=600'), false],
+      ['61', { ...replying('max-age=600'), 'Reply-X-Accel-Expires': '600' }, true],
+      ['61', {}, true],
+      ['old', replying('max-age=600'), true],
+    ] as const) {
+      const url = `http://cached.${form}/all?${encodeURIComponent(age + JSON.stringify(headers))}`
+      const countOf = async () =>
+        (await gateway.seen(url, { headers: { ...headers, 'Reply-Age': age } })).count
+      const first = await countOf()
+      t.equal((await countOf()) === first, isStored, decodeURIComponent(url))
+    }
+
     for (const [site, path, control, sent, forCdn] of [
       ['told', '/', 'no-cache', 'public, max-age=60'],
       ['told', '/', 'Private, max-age=5', 'Private, max-age=5'],

@@ -119,6 +119,20 @@ const MAY_BE_PERSONAL = variable('rn_personal', [
 ])
 
 /**
+ * This variable is 1 for a response that another cache has kept for long. nginx ignores `Age`, and
+ * would keep the response for its whole lifetime again. The other cache soon has a younger one.
+ */
+const AGED = variable('rn_aged', [
+  directive('js_set', '$rn_is_aged', 'raft_site.more.variables.isAged'),
+  map('$upstream_http_age', 'rn_aged', [
+    comment('Not stored: a response that has spent a tenth of its lifetime in another cache.'),
+    VOLATILE,
+    entry('', ''),
+    entry('default', '$rn_is_aged'),
+  ]),
+])
+
+/**
  * nginx's cache status, or BYPASS for a request with one of the `UNCACHED_HEADERS`, which keep a
  * request out of the cache.
  */
@@ -187,6 +201,7 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
     ...authorization,
     ...internalRedirects,
     NOT_STORED,
+    AGED,
     tooLargeVariable(scope),
     ...ofUnknownHeaders,
   ]
