@@ -86,9 +86,11 @@ t.test('every way in gives the same findings', async t => {
   const unguarded = await send('POST', '/v1/apply', { text, preview: true })
   for (const { name, spec, expected } of sites) {
     const own = (all: Finding[]) => all.filter(({ subjects }) => subjects[0] === `site/${name}`)
+    // The API refuses a loss even in a preview.
+    const force = expected.startsWith('PHP_SETTINGS_SHARED')
     const [flags, form] = await Promise.all([
       findingsOf([...commandWords(name, spec), '--preview']),
-      send('PUT', `/v1/sites/${name}`, { spec: specOf(valuesOf(spec)), preview: true }),
+      send('PUT', `/v1/sites/${name}`, { spec: specOf(valuesOf(spec)), preview: true, force }),
     ])
     t.equal(codesOf(flags), expected, `${expected || 'nothing'}: ${JSON.stringify(spec)}`)
     t.strictSame([form, own(file), own(api)], [flags, flags, flags], 'form, file and API')
@@ -207,6 +209,7 @@ t.test('a mistake that breaks a working site is refused', async t => {
   const web = { to: [http], tls: 'off' }
   const files = { directory: temporaryDirectory(t), tls: 'off' }
   const dns = { to: ['127.0.0.1:53'], udp: 5300, udpResponses: 1 }
+  const php = (socket: string) => ({ ...files, php: [`unix:${application}/${socket}`] })
   const cases = [
     ['HEADER_INVALID', true, web, { requestHeaders: { Host: 'http://app' } }],
     ['HEADER_INVALID', true, web, { headers: { 'Content-Security-Policy': 'default-src self' } }],
@@ -222,6 +225,8 @@ t.test('a mistake that breaks a working site is refused', async t => {
     ['NGINX_VARIABLE', false, web, { headers: { 'X-A': '$host' } }],
     ['LINK_NOT_FOLLOWED', true, files, { directory: `${application}/linked` }],
     ['UDP_SESSIONS', true, dns, { udpResponses: 0 }],
+    ['PHP_SETTINGS_SHARED', true, php('plain.sock'), { params: { PHP_ADMIN_VALUE: 'a=1' } }],
+    ['PHP_SETTINGS_SHARED', true, php('own.sock'), php('tuned.sock')],
   ] as const
   for (const [at, [reason, isLoss, working, mistake]] of cases.entries()) {
     const path = `/v1/sites/working-${at}.example`
@@ -236,6 +241,18 @@ t.test('a mistake that breaks a working site is refused', async t => {
     t.equal(reply.status === 409, isLoss, JSON.stringify(mistake))
     t.equal(findings.find(each => each.reason === reason).severity === 'confirm', isLoss, reason)
   }
+})
+
+t.test('sites that already share their PHP settings can be changed', async t => {
+  const flags = `--no-tls --directory ${application} --php unix:${application}/tuned.sock`
+  const set = (more: string) => cli(`site set sharing.example ${more}`.split(' '))
+  t.match(await set(flags), { code: 1, stderr: 'PHP_VALUE of tuned-php.example also changes' })
+  t.match(await set(`${flags} --force`), { code: STORED })
+  t.match(await set('--body-size 1m'), { code: STORED })
+  const php = { directory: application, php: [`unix:${application}/new.sock`], tls: 'off' }
+  const sites = { 'one.example': php, 'two.example': { ...php, params: { PHP_VALUE: 'a=1' } } }
+  const exported = await cli(['apply', '-'], JSON.stringify({ name: 'exported', sites }))
+  t.match(exported, { code: STORED, stderr: 'also changes' }, 'and copied to a new cluster')
 })
 
 t.test('no recipe has a finding, also beside all others', async t => {

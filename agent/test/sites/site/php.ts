@@ -274,7 +274,8 @@ async function checks(t: Test, gateway: Served, directory: string, backend: stri
   const set = (...words: string[]) =>
     succeed([gateway.node], 'site', 'set', 'checked.example', ...words)
   const own = ['--directory', directory, '--php', backend, '--front-controller', '/check.php']
-  t.match(await set(...own, '--check', '/up'), /1 of 1 healthy/)
+  // This php-fpm also gets the PHP_VALUE of more.example.
+  t.match(await set(...own, '--check', '/up', '--force'), /1 of 1 healthy/)
   const address = await freeAddress()
   await t.rejects(set('--php', address, '--wait', '0.5'), /connection refused/)
   gateway.save('www/php/one/check.php', '<?php http_response_code(503);')

@@ -49,6 +49,7 @@ const SHARED_SETTINGS: SiteCheck = {
   reason: 'PHP_SETTINGS_SHARED',
   severity: 'inform',
   isReportedOnce: true,
+  isLoss: (_, { isLoss = false }) => isLoss,
   *check({ name, spec, stored }, context) {
     // `prefix` begins the names of the location's fields, as in `paths.0.`.
     for (const [index, [prefix, location]] of locationsOf(stored).entries()) {
@@ -78,7 +79,9 @@ function findSettingLeak(address: string, use: FpmUse, context: GuardContext): R
     if (other.site === use.site || areOnOtherGateways || param === undefined) continue
     const [from, to] = use.params?.[param] ? [use, other] : [other, use]
     const message = `${param} of ${from.site} also changes ${to.site}, because php-fpm at ${address} keeps such settings for later requests`
-    return from === use ? { field: `params.${param}`, message, remedy } : { message, remedy }
+    // A setting such as `open_basedir` or `auto_prepend_file` breaks or opens a site that works now.
+    const isLoss = [from, to].some(({ site }) => context.before(SITE, site) !== undefined)
+    return { ...(from === use && { field: `params.${param}` }), message, remedy, isLoss }
   }
   return undefined
 }

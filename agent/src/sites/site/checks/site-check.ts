@@ -78,7 +78,7 @@ export interface SiteChange {
 }
 
 /** What a check reports. `field` is a path in the spec, such as `paths.0.to.1`. */
-export type Remark = Pick<Observation, 'field' | 'message' | 'remedy'>
+export type Remark = Pick<Observation, 'field' | 'message' | 'remedy' | 'isLoss'>
 
 interface CheckBase {
   /** The code of the finding, such as `HEADER_INVALID`. */
