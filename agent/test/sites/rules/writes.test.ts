@@ -65,19 +65,19 @@ async function started(t: Test, zone?: { capacity: number; free: number }) {
   return { node, book }
 }
 
-const REPLACEMENT = [...bans(12, 400), ...bans(11, 250, null)]
+const REPLACEMENT = [...bans(12, 1400), ...bans(11, 250, null)]
 
 t.test('after each log entry of an import, members have the old rules or the new', async t => {
   const { node, book } = await started(t)
   const follower = bookOn(node)
   const seen = new Set<string>()
   node.afterWrite = async () => seen.add(await listOf(follower)).add(await listOf(bookOn(node)))
-  const counts = { written: 400, removed: 250, unchanged: 0 }
+  const counts = { written: 1400, removed: 250, unchanged: 0 }
   t.strictSame(await importAll(book, node, REPLACEMENT), { kind: 'changed', counts, change: 2 })
-  t.equal((await PARTS.ids(node)).length, 3)
+  t.equal((await PARTS.ids(node)).length, 7)
   await importAll(book, node, [])
   t.strictSame(await PARTS.ids(node), [], 'the next import has unpacked it')
-  t.strictSame([...seen], ['11×250', '12×400'])
+  t.strictSame([...seen], ['11×250', '12×1400'])
   const indexes = [book, follower, bookOn(node)].map(
     async each => (await each.current()).stored(DENY).get('12.0.0.1')?.index,
   )
@@ -86,11 +86,13 @@ t.test('after each log entry of an import, members have the old rules or the new
 
 t.test('an import whose leader fails is made wholly or not at all', async t => {
   const lists: string[] = []
-  for (const entries of [1, 3, 4, 5]) {
+  // Its history takes four log entries, its record one, and its parts two.
+  const long = [...bans(12, 2500, { reason: 'x'.repeat(200) }), ...bans(11, 250, null)]
+  for (const entries of [1, 5, 6, 7, 8]) {
     const { node, book } = await started(t)
     const last = node.applied + entries
     node.afterWrite = () => Object.assign(node, { cutOff: node.applied >= last })
-    await importAll(book, node, REPLACEMENT)
+    await importAll(book, node, long)
     Object.assign(node, { cutOff: false, afterWrite() {} })
     const next = bookOn(node)
     t.teardown(next.start())
@@ -100,7 +102,29 @@ t.test('an import whose leader fails is made wholly or not at all', async t => {
       `${asked.kind} ${await listOf(bookOn(node))}, ${(await PARTS.ids(node)).length} parts`,
     )
   }
-  t.strictSame(lists, [...Array(3).fill('unknown 11×250, 0 parts'), 'changed 12×400, 0 parts'])
+  t.strictSame(lists, [...Array(4).fill('unknown 11×250, 0 parts'), 'changed 12×2500, 0 parts'])
+})
+
+t.test('the parts of an import share log entries, unless they are large', async t => {
+  const to = `/${'x'.repeat(1900)}`
+  const redirects = bans(12, 1000).map(({ id }) => ({
+    kind: 'redirect',
+    id: `/${id}`,
+    rule: { to },
+  }))
+  for (const [changes, parts, stored, unpacked] of [
+    [bans(12, 3000), 12, 1, 3],
+    [redirects, 4, 2, 2],
+  ] as const) {
+    const { node, book } = await started(t)
+    const counts = new Set<number>()
+    node.afterWrite = async () => counts.add((await PARTS.ids(node)).length)
+    await importAll(book, node, changes)
+    t.strictSame([Math.max(...counts), counts.size - 1], [parts, stored], 'to store them')
+    const { applied } = node
+    await importAll(book, node, [])
+    t.equal(node.applied - applied, unpacked + 1, 'to unpack them, and to note that')
+  }
 })
 
 t.test('an import without its last part stores nothing', async t => {
@@ -124,9 +148,9 @@ t.test('a ban passes a running import, and a later write wins over its parts', a
   await importAll(book, node, REPLACEMENT)
   t.equal(meanwhile, '11×250 13×1')
   await bookOn(node).write([...bans(12, 1, null), ...bans(11, 1)])
-  t.equal(await listOf(bookOn(node)), '11×1 12×399 13×1')
+  t.equal(await listOf(bookOn(node)), '11×1 12×1399 13×1')
   await importAll(book, node, [])
-  t.equal(await listOf(bookOn(node)), '11×1 12×399 13×1', 'when it is unpacked, too')
+  t.equal(await listOf(bookOn(node)), '11×1 12×1399 13×1', 'when it is unpacked, too')
 })
 
 t.test('a member that reads while writes arrive stops between two of them', async t => {

@@ -17,7 +17,7 @@ import type { RecordFeed, RecordReader, Stored } from '../../../platform/records
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import { readStaged } from '../staging/staged.ts'
 import { type Head, type JournalEntry, RULES, readHead, readJournal } from '../store/storage.ts'
-import { readPackedImport, readPart } from '../store/stored-import.ts'
+import { partGroups, readPackedImport, readParts } from '../store/stored-import.ts'
 import type { RuleSet } from './rule-set.ts'
 
 /** The number of rules in one query. */
@@ -148,10 +148,11 @@ export class RuleReader {
     const packed = await readPackedImport(this.#node)
     if (packed === null) return null
     const { id, parts } = packed.json()
-    for (let number = 0; number < parts; number++) {
-      const part = await readPart(this.#node, id, number)
-      if (part === null && namesRead === undefined) return null
-      await forEachInTurns(part?.rules ?? [], ([name, rule]) => {
+    for (const numbers of partGroups(parts)) {
+      const group = await readParts(this.#node, id, numbers)
+      if (group.length < numbers.length && namesRead === undefined) return null
+      const writes = group.flatMap(({ rules }) => rules)
+      await forEachInTurns(writes, ([name, rule]) => {
         this.#rules.put(name, rule && { index: packed.index, json: () => rule })
         namesRead?.add(name)
       })

@@ -2,7 +2,7 @@
  * Stores and reads a large import of rules. An import is too large for one log entry, but must take
  * effect atomically. So the leader stores it in three steps:
  *
- * 1. Write. The import's record is written, and then each part in a log entry of its own. No rule
+ * 1. Write. The import's record is written, and then the parts, in several log entries. No rule
  *    has changed yet.
  *
  *        \0rules-import    {"id":"…","parts":400}
@@ -11,8 +11,8 @@
  * 2. Commit. One log entry adds `counts`, the numbers of written, removed and unchanged rules, to
  *    the import's record and raises the version of the rules. The import is now "packed": its parts
  *    override the records of the same rules.
- * 3. Unpack. Each further log entry moves the rules of one part into their own records, and deletes
- *    the part. After an election, the new leader continues with the remaining parts.
+ * 3. Unpack. Each further log entry moves the rules of a few parts into their own records, and
+ *    deletes these parts. After an election, the new leader continues with the remaining parts.
  *
  * A later write of a rule first unpacks the part that holds it. The caller of `ImportStore` lets
  * only one write of rules run at a time, except for `writeParts`.
@@ -27,7 +27,8 @@ import {
 } from '../../../platform/records.ts'
 import type { Operation } from '../../../store/api/kv/transaction.ts'
 import type { NodeApi } from '../../../store/api/node-api.ts'
-import type { CommonFields, RulesChanged } from '../../model/rules/api-types.ts'
+import { CHANGES_MAX, type CommonFields, type RulesChanged } from '../../model/rules/api-types.ts'
+import { inBatches } from './batches.ts'
 import { ruleOperations } from './storage.ts'
 
 interface ImportRecord {
@@ -49,22 +50,36 @@ interface Part {
 export const IMPORT = new Records<ImportRecord>('rules-import')
 export const PARTS = new Records<Part>('rules-parts/')
 
-/** Parts are small, because an agent does nothing else while it applies one log entry. */
+/** Parts are small, because a write of one rule first unpacks the whole part that holds it. */
 export const PART_RULES_MAX = 250
-
 /**
- * Reads a part, or returns null if it is gone. The operation `checkUnchanged` fails a transaction
- * if the part has changed since.
+ * The number of parts that one query reads, and that one log entry unpacks. Each log entry wakes all
+ * readers of records on every member. But an agent does nothing else while it applies an entry, so
+ * these parts have no more rules than an ordinary write may have.
  */
-export async function readPart(
+const PARTS_AT_ONCE = CHANGES_MAX / PART_RULES_MAX
+
+interface LoadedPart {
+  readonly record: Stored<Part>
+  readonly rules: RuleWrites
+}
+
+/** Returns the numbers of an import's parts, in the groups in which they are read and unpacked. */
+export function partGroups(count: number): number[][] {
+  return [...inBatches(Array(count).keys(), PARTS_AT_ONCE)]
+}
+
+/** Reads a group of parts in one query. Parts that are gone are left out. */
+export async function readParts(
   node: RecordReader,
   id: string,
-  number: number,
-): Promise<{ readonly rules: RuleWrites; readonly checkUnchanged: Operation } | null> {
-  const record = await PARTS.get(node, `${number}`)
-  const part = record?.json()
-  if (record === null || part?.id !== id) return null
-  return { rules: part.rules, checkUnchanged: PARTS.check(record) }
+  numbers: readonly number[],
+): Promise<LoadedPart[]> {
+  const records = await PARTS.getMany(node, numbers.map(String))
+  return [...records.values()].flatMap(record => {
+    const part = record?.json()
+    return record !== null && part?.id === id ? { record, rules: part.rules } : []
+  })
 }
 
 /**
@@ -110,10 +125,12 @@ export class ImportStore {
     const record = (await commit(node, [begin])) ? await IMPORT.get(node) : null
     if (record?.json().id !== id) return null
 
-    for (const [number, rules] of parts.entries()) {
+    const writes = function* (): Iterable<Operation> {
+      for (const [number, rules] of parts.entries()) yield PARTS.set(`${number}`, { id, rules })
+    }
+    for (const batch of inBatches(writes(), parts.length, ({ value }) => value.length)) {
       // `check` fails the transaction if the import's record has changed meanwhile.
-      const operations = [IMPORT.check(record), PARTS.set(`${number}`, { id, rules })]
-      if (!(await commit(node, operations))) return null
+      if (!(await commit(node, [IMPORT.check(record), ...batch]))) return null
     }
     return record.index
   }
@@ -134,7 +151,7 @@ export class ImportStore {
     if (this.#packed?.id !== id) this.#packed = { id, parts: await this.#partsByName(id, count) }
     const { parts } = this.#packed
     for (const number of new Set([...names].flatMap(name => parts.get(name) ?? []))) {
-      if (!(await this.#unpack(id, number, record.index))) return false
+      if (!(await this.#unpack(id, [number], record.index))) return false
     }
     return true
   }
@@ -148,12 +165,13 @@ export class ImportStore {
     const stored = record?.json()
     if (record === null || !stored?.parts) return true
 
-    for (let number = 0; number < stored.parts; number++) {
+    for (const numbers of partGroups(stored.parts)) {
+      const deletions = numbers.map(number => PARTS.delete(`${number}`))
       // An import has `counts` once it is committed.
       const step = () =>
         stored.counts
-          ? this.#unpack(stored.id, number, record.index)
-          : commit(this.#node, [IMPORT.check(record), PARTS.delete(`${number}`)])
+          ? this.#unpack(stored.id, numbers, record.index)
+          : commit(this.#node, [IMPORT.check(record), ...deletions])
       if (!(await inTurn(step))) return false
     }
 
@@ -163,22 +181,27 @@ export class ImportStore {
 
   async #partsByName(id: string, count: number): Promise<Map<string, number>> {
     const parts = new Map<string, number>()
-    for (let number = 0; number < count; number++) {
-      const part = await readPart(this.#node, id, number)
-      for (const [name] of part?.rules ?? []) parts.set(name, number)
+    for (const numbers of partGroups(count)) {
+      for (const { record, rules } of await readParts(this.#node, id, numbers))
+        for (const [name] of rules) parts.set(name, Number(record.id))
     }
     return parts
   }
 
   /**
-   * Replaces one part with a record for each of its rules. `importIndex` is the log index of the
-   * commit.
+   * Replaces a group of parts with a record for each of their rules. `importIndex` is the log index
+   * of the commit.
    */
-  async #unpack(id: string, number: number, importIndex: number): Promise<boolean> {
-    const node = this.#node
-    const part = await readPart(node, id, number)
-    if (part === null) return true
-    const rules = ruleOperations(part.rules, this.#nowMs(), importIndex)
-    return commit(node, [part.checkUnchanged, ...rules, PARTS.delete(`${number}`)])
+  async #unpack(id: string, numbers: readonly number[], importIndex: number): Promise<boolean> {
+    const parts = await readParts(this.#node, id, numbers)
+    for (const batch of inBatches(parts, PARTS_AT_ONCE, ({ record }) => record.bytes.length)) {
+      const operations = batch.flatMap(({ record, rules }) => [
+        PARTS.check(record),
+        ...ruleOperations(rules, this.#nowMs(), importIndex),
+        PARTS.delete(record.id),
+      ])
+      if (!(await commit(this.#node, operations))) return false
+    }
+    return true
   }
 }
