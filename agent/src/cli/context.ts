@@ -1,5 +1,6 @@
 /** What all commands share: their context, output, and the parsers of their options. */
 
+import { Agent } from 'node:http'
 import type { Readable } from 'node:stream'
 import { InvalidArgumentError, Option } from 'commander'
 import type { Output } from '../lib/os/whole-output.ts'
@@ -66,6 +67,13 @@ export function printResult(
  */
 export function mayShowContent({ preview, stderr, json }: Context): boolean {
   return preview || (stderr.isTTY === true && !json)
+}
+
+/** Its requests share their connections. For each new local one, the agent would search the host's sockets for its user. */
+export function keepingConnections(context: Context): Context {
+  const connections = new Agent({ keepAlive: true })
+  const endpoints = context.client.endpoints.map(endpoint => ({ connections, ...endpoint }))
+  return { ...context, client: context.client.with({ endpoints }) }
 }
 
 /** Joins lines. A line break within one is escaped, so that a user's text cannot pass for a line of the command. */

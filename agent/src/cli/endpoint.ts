@@ -249,7 +249,7 @@ export async function fetchAnswer(
 }
 
 /**
- * Where a redirect or the leader's address leads. The token of the first endpoint goes there too.
+ * Where a redirect or the leader's address leads. It gets the token and the kept connections of the first endpoint.
  * @throws Error if that would expose it unasked, or from a context to a server that the context does not name
  */
 function elsewhere(endpoints: readonly Endpoint[], name: string): Endpoint {
@@ -262,7 +262,8 @@ function elsewhere(endpoints: readonly Endpoint[], name: string): Endpoint {
     throw new Error(
       'did not follow the redirect to this address, because the token would be sent over plain HTTP. To allow that, begin the endpoint with http://',
     )
-  return next
+  const connections = endpoints[0]?.connections
+  return { ...next, ...(connections && { connections }) }
 }
 
 /** For the client's `Sender`. */

@@ -51,6 +51,21 @@ t.test('if a follower refuses a write, it is sent to the leader', async t => {
   )
 })
 
+t.test('the parts of an import share one connection to the leader', async t => {
+  const leader = await speaker(t, ({ body }, answer) => {
+    if (JSON.parse(body).isLast) answer(409, problem('NO_ROOM', 'no room for these rules'))
+    else answer(200, '{"state":"receiving"}')
+  })
+  const follower = await speaker(t, ({ line }, answer) => {
+    if (line.startsWith('POST')) answer(421, problem('NOT_LEADER', 'another node leads'))
+    else answer(200, JSON.stringify({ rules: [], leader: { id: 'n2', http: leader.name } }))
+  })
+  const stdin = Array.from({ length: 3500 }, (_, at) => `11.0.${at >> 8}.${at & 255}\n`).join('')
+  const got = await run(['-e', follower.name, 'deny', 'import', '-', '--allow-internal'], { stdin })
+  t.match(got, { code: 1, stderr: 'no room for these rules' })
+  t.strictSame([leader.seen.length, leader.connections()], [4, 1])
+})
+
 t.test('the redirect of a gateway is followed', async t => {
   const leader = await writeSpeaker(t, (_seen, answer) => answer(200, 'true'))
   const gateway = await writeSpeaker(t, ({ line }, answer) => {

@@ -55,6 +55,8 @@ export interface Speaker {
   /** `host:port` */
   readonly name: string
   readonly seen: Seen[]
+  /** The number of connections so far. */
+  connections(): number
 }
 
 /** Answers a request. `cut` closes the connection instead. */
@@ -88,13 +90,16 @@ export async function speaker(
       speech(one, answer, () => incoming.socket.destroy())
     })
   })
+  let count = 0
+  server.on('connection', () => count++)
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.teardown(() => {
     server.closeAllConnections()
     server.close()
   })
-  return { name: `127.0.0.1:${(server.address() as AddressInfo).port}`, seen }
+  const { port } = server.address() as AddressInfo
+  return { name: `127.0.0.1:${port}`, seen, connections: () => count }
 }
 
 /** Like `speaker`, but refuses the read of a key or of the members that precedes a write, and does not record it. */

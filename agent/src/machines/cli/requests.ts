@@ -1,8 +1,7 @@
 /** The requests that the commands for state machines share. */
-import { Agent } from 'node:http'
 import { answerError, type ClientRequest, jsonRequest, parseBody } from '../../cli/client.ts'
 import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
-import type { Context } from '../../cli/context.ts'
+import { type Context, keepingConnections } from '../../cli/context.ts'
 import { sizeText } from '../../lib/pure/format.ts'
 import { MACHINES_PATH, type MachineList } from '../../types/machines.ts'
 
@@ -44,13 +43,6 @@ export const TRANSFER_MS = 180_000
 const PROGRESS_MS = 5_000
 
 type Post = <Result>(path: string, body: object) => Promise<Result>
-
-/** Its requests share their connections. For each new local one, the agent would search the host's sockets for its user. */
-export function keepingConnections(context: Context): Context {
-  const connections = new Agent({ keepAlive: true })
-  const endpoints = context.client.endpoints.map(endpoint => ({ connections, ...endpoint }))
-  return { ...context, client: context.client.with({ endpoints }) }
-}
 
 /** None of these requests changes the cluster's data, so a preview may send them too. They throw `CommandError`. */
 export function dataRequests(context: Context, waitMs: number, signal?: AbortSignal): Post {

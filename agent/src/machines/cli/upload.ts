@@ -7,7 +7,7 @@ import { join, resolve } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { jsonRequest } from '../../cli/client.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'
-import type { Context } from '../../cli/context.ts'
+import { type Context, keepingConnections } from '../../cli/context.ts'
 import { bufferOf } from '../../lib/os/buffers.ts'
 import { codeOf } from '../../lib/os/files.ts'
 import { ByteWriter } from '../../lib/pure/bytes.ts'
@@ -27,7 +27,7 @@ import {
 import { DATA_FILE } from '../shared/database-formats.ts'
 import { copySource, emptyDatabase, SOURCE_ERRORS } from './import-source.ts'
 import type { PackedBundle } from './parts.ts'
-import { askAgent, dataRequests, keepingConnections, progressOf, TRANSFER_MS } from './requests.ts'
+import { askAgent, dataRequests, progressOf, TRANSFER_MS } from './requests.ts'
 
 /** The leader needs a while for more than this. */
 const LARGE_BYTES = 32 * 2 ** 20

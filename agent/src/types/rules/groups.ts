@@ -39,7 +39,9 @@ export function membersFor<Member extends { readonly groups?: readonly string[] 
   members: readonly Member[],
   versions: readonly RuleVersion[],
 ): readonly Member[] {
-  const wanted = new Set(versions.flatMap(rule => (rule ? [rule.group] : [])))
-  if (wanted.size === 0 || wanted.has(undefined)) return members
+  // A command asks at each poll, and an import has many versions.
+  if (versions.some(rule => rule && rule.group === undefined)) return members
+  const wanted = new Set(versions.flatMap(rule => rule?.group ?? []))
+  if (wanted.size === 0) return members
   return members.filter(({ groups = [] }) => groups.some(group => wanted.has(group)))
 }

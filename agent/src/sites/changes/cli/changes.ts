@@ -5,7 +5,7 @@
  */
 
 import { type CommandError, failure } from '../../../cli/command-error.ts'
-import type { Context } from '../../../cli/context.ts'
+import { type Context, keepingConnections } from '../../../cli/context.ts'
 import type { Severities } from '../../../types/rules/guards.ts'
 import type { ListedRule, RuleChange } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
@@ -69,14 +69,15 @@ interface ChangeOptions {
 
 /** Makes or previews the changes, prints what they do, and waits until they are active. */
 export async function changeRules(
-  context: Context,
+  given: Context,
   changes: readonly RuleChange[],
   { wording, existing, notes = [], unlessRemoved, guards }: ChangeOptions = {},
 ): Promise<void> {
   // A change that needs several requests is sent as an import, and the leader does not send back
-  // its plan. So the command plans the change itself. The local plan also avoids uploading an
-  // import that cannot fit into nginx's memory.
-  const local = isImport(changes) ? await planLocally(context, changes, existing) : undefined
+  // its plan. So the command plans the change itself.
+  const isLarge = isImport(changes)
+  const context = isLarge ? keepingConnections(given) : given
+  const local = isLarge ? await planLocally(context, changes, existing) : undefined
   const receipt = await submitChanges(context, changes, guards, local)
   const { counts, planned = local?.plan.describe(changes) ?? [] } = receipt
   if (unlessRemoved && counts.removed === 0) throw unlessRemoved

@@ -21,7 +21,7 @@ import { GuardRun } from '../guards/guard-run.ts'
 import { ChangePlan, type StoredRules } from '../plan/change-plan.ts'
 import type { MemberAddresses } from '../plan/guarded-backends.ts'
 import { RuleRights } from '../plan/rights.ts'
-import { checkRoom, NoRoom, URGENT_CHANGES_MAX } from '../plan/room.ts'
+import { checkRoom, URGENT_CHANGES_MAX } from '../plan/room.ts'
 import { indexRulesByKind, rulesSnapshot } from '../plan/snapshot.ts'
 import { BadRule, kindNamed, parseId } from '../plan/validation.ts'
 import { fetchRulePage, listRules, type Query } from './list-rules.ts'
@@ -40,8 +40,7 @@ export interface LocalPlan {
  * Returns the plan, or null if the changes look invalid. The caller then sends the changes anyway,
  * because the leader may run another version that accepts them.
  * @param existing all rules that the changes touch, if the caller has read them
- * @throws CommandError for invalid changes in a preview, and for changes that do not fit into
- * nginx's memory
+ * @throws CommandError in a preview, for changes that are invalid or do not fit into nginx's memory
  */
 export async function planLocally(
   context: Context,
@@ -53,7 +52,7 @@ export async function planLocally(
   } catch (error) {
     const isRefusal =
       error instanceof BadRule || (error instanceof CommandError && error.exitCode === EXIT.failed)
-    if (isRefusal && !context.preview && !(error instanceof NoRoom)) return null
+    if (isRefusal && !context.preview) return null
     throw error instanceof BadRule ? failure(error.message) : error
   }
 }
@@ -93,15 +92,11 @@ async function buildLocalPlan(
   // `plan.finish()` is a generator that may pause. The function `finish` runs it without pauses.
   const counts = finish(plan.finish())
 
-  // Check that a large change fits into nginx's shared memory. `room` holds the capacity and the
-  // used bytes of the smallest gateway's zone.
-  if (plan.writes.size > URGENT_CHANGES_MAX) {
+  // Check that a large change fits into nginx's shared memory; for a write, the leader does that.
+  // `room` holds the capacity and the used bytes of the smallest gateway's zone.
+  if (preview && plan.writes.size > URGENT_CHANGES_MAX) {
     const { room } = await fetchRulePage(context, { limit: '0' })
-    // An empty `gateway` means that this agent knows no gateway's zone, and assumes the default
-    // size. The leader may know the real size, so in that case a write leaves the check to the
-    // leader.
-    const isKnown = room !== undefined && (room.gateway !== '' || preview)
-    if (isKnown) finish(checkRoom(stored, plan.writes, room))
+    if (room !== undefined) finish(checkRoom(stored, plan.writes, room))
   }
   return { plan, counts }
 }
