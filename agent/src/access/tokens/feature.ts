@@ -9,7 +9,8 @@ import { Acl, aclSource, NO_ACL } from './acl.ts'
 import { CALLER_ROUTE } from './caller-route.ts'
 import { TOKEN_ROUTES } from './routes.ts'
 
-export { Acl, type AclSource } from './acl.ts'
+export { Acl, type AclSource, TOKENS as TOKEN_RECORDS } from './acl.ts'
+export { storedToken } from './token.ts'
 
 export const TOKENS = {
   routes: [CALLER_ROUTE, ...TOKEN_ROUTES],

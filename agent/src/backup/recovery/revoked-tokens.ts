@@ -3,8 +3,7 @@
  * to the end of the backup, shows which tokens are left there. Tokens that were created later are not taken over.
  */
 import { mkdir, rm } from 'node:fs/promises'
-import { TOKENS } from '../../access/tokens/acl.ts'
-import { storedToken } from '../../access/tokens/token.ts'
+import { storedToken, TOKEN_RECORDS } from '../../access/tokens/feature.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { encodeCommand } from '../../store/api/kv/command.ts'
 import type { Series } from '../archive/reader.ts'
@@ -39,7 +38,7 @@ export async function dropRevokedTokens(
   for (const [accessor, { name, index }] of tokens) {
     if (!last.has(accessor)) {
       revoked.push(name)
-      const operations = [TOKENS.delete(accessor)]
+      const operations = [TOKEN_RECORDS.delete(accessor)]
       await replay.execute(encodeCommand({ kind: 'transaction', operations }))
     } else if (last.get(accessor)?.index !== index) changed.push(name)
   }
@@ -53,7 +52,7 @@ export async function dropRevokedTokens(
 type Tokens = Map<string, { readonly name: string; readonly index: number }>
 
 async function tokensIn({ configured }: Replay): Promise<Tokens> {
-  const records = configured.kind === 'keys' ? await TOKENS.all(configured.stateMachine) : []
+  const records = configured.kind === 'keys' ? await TOKEN_RECORDS.all(configured.stateMachine) : []
   return new Map(
     records.map(record => {
       const { id, index } = record
