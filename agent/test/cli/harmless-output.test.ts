@@ -166,7 +166,6 @@ t.test('no command writes past the streams of its context', async t => {
   })
   t.strictSame(stdout.trim().split('\n').sort(), [
     // This prints only its own constants, or what is on this host. So do the others that have no comment.
-    './backup/storage/s3.ts',
     './lib/os/whole-output.ts',
     // No command: the agent passes on the stderr that a module's process would otherwise inherit.
     './machines/agent/processes/machine-process.ts',
