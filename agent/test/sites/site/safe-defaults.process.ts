@@ -77,6 +77,7 @@ t.test('the access rules of paths, and of their other URLs', async t => {
         { path: '/deny/allow', access: { allow: office } },
         { path: '/sso', access: { service } },
         { path: '/bob', access: { users: bob } },
+        { path: '/bob.d', access: { deny: [STRANGER] } },
         { path: '/health', access: {} },
         { path: '/hook', public: true, access: { allow: office } },
       ],
@@ -111,6 +112,8 @@ t.test('the access rules of paths, and of their other URLs', async t => {
     staff /deny/allow | ${OFFICE} 401 | ${OFFICE} ann 200 | ${BANNED} ann 403 | ${PROXY} ann 403
     staff /sso | ${OFFICE} session 401 | ${OFFICE} ann 401 | ${OFFICE} ann session 200
     staff /bob /bob.json /index.php/bob | ${OFFICE} ann 401 | ${OFFICE} bob 200 | ${BANNED} bob 403
+    staff /bob.d /index.php/bob.d /bob.d.json | ${OFFICE} ann 401 | ${OFFICE} bob 200 | ${STRANGER} bob 403
+    staff /bob.d/a /index.php/bob.d/a | ${OFFICE} ann 200 | ${OFFICE} bob 401 | ${STRANGER} ann 403
     staff /health /health/a | ${BANNED} 200
     staff /health.json /index.php/health /hook.json | ${OFFICE} 401 | ${OFFICE} ann 200
     staff /hook | ${OFFICE} 200 | ${BANNED} 200 | ${STRANGER} ann 403

@@ -103,13 +103,8 @@ function findOtherUrls(site: Site): OtherUrls[] {
   return entries.flatMap(path => {
     const around = accessLevelsOf(site, path)
     const found: OtherUrls[] = []
-    // Behind a front controller, a public path stays an exception from the paths around it, but only as it was typed.
-    if (isPublic(path) && around.length > 1 && controllers.length > 0) {
-      const segments = segmentsOf(path, controllers).map(([script, own]) => `${script}/${own}`)
-      const end = path.exact ? `${path.path.endsWith('/') ? '/' : ''}$` : '(?:/|$)'
-      const caseSensitive = `(?!${escapeRegex(barePath(path))}${path.exact ? '$' : end})${segments.join('')}${end}`
-      found.push({ path, caseSensitive, caseInsensitive: '', levels: [path] })
-    }
+    if (isPublic(path) && around.length > 1 && controllers.length > 0)
+      found.push(exceptionOf(path, controllers))
     if (!restricting.some(([entry]) => entry === path)) return found
 
     // `/Admin` beside `/admin` has other URLs of its own.
@@ -119,14 +114,26 @@ function findOtherUrls(site: Site): OtherUrls[] {
         : [],
     )
     const lastPublic = around.findLastIndex(level => level !== path && isPublic(level))
-    // The path may itself be another URL of a protected one.
-    const originals = restricting.flatMap(([other, regex]) => (regex.test(path.path) ? other : []))
-    const levels = [...originals, ...around.slice(Math.max(0, lastPublic))]
-    return [
-      ...found,
-      { path, caseSensitive: twins.join(''), caseInsensitive: regexOf(path), levels },
-    ]
+    const urlsOf = (part: Selector, originals: typeof restricting): OtherUrls => ({
+      path,
+      caseSensitive: twins.join(''),
+      caseInsensitive: regexOf(part),
+      levels: [...originals.map(([other]) => other), ...around.slice(Math.max(0, lastPublic))],
+    })
+    // The path may itself be another URL of a protected one. `/a.json` is one of `/a`, but `/a.json/x` is not.
+    const ofItself = restricting.filter(([, regex]) => regex.test(path.path))
+    const ofAll = ofItself.filter(([, regex]) => path.exact || regex.test(`${barePath(path)}/x`))
+    if (ofAll.length < ofItself.length) found.push(urlsOf({ ...path, exact: true }, ofItself))
+    return [...found, urlsOf(path, ofAll)]
   })
+}
+
+/** Behind a front controller, a public path stays an exception from the paths around it, but only as it was typed. */
+function exceptionOf(path: AccessLevel, controllers: readonly FrontController[]): OtherUrls {
+  const segments = segmentsOf(path, controllers).map(([script, own]) => `${script}/${own}`)
+  const end = path.exact ? `${path.path?.endsWith('/') ? '/' : ''}$` : '(?:/|$)'
+  const caseSensitive = `(?!${escapeRegex(barePath(path))}${path.exact ? '$' : end})${segments.join('')}${end}`
+  return { path, caseSensitive, caseInsensitive: '', levels: [path] }
 }
 
 function matches({ caseSensitive, caseInsensitive }: OtherUrls, path: string): boolean {
