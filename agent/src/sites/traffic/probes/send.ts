@@ -225,7 +225,7 @@ export async function requestPage(
     hasStoppedReading = true
     incoming.destroy()
   }
-  const timer = setTimeout(stopReading, BODY_MS)
+  const cancelTimeout = atDeadline(deadlineIn(BODY_MS), stopReading)
   incoming.on('data', (chunk: Buffer) => {
     bytes += chunk.length
     if (bytes > BODY_BYTES_MAX) stopReading()
@@ -236,7 +236,7 @@ export async function requestPage(
     () => false,
     (error: unknown) => !hasStoppedReading && !(error instanceof RequestFailed && error.isLate),
   )
-  clearTimeout(timer)
+  cancelTimeout()
   const hasLength = incoming.headers['content-length'] !== undefined
   return { status: incoming.statusCode ?? 0, hasLength, bytes, isBrokenOff }
 }
