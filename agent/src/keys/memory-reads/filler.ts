@@ -71,6 +71,8 @@ const GAP_MS = 5
  * as dozens of changes.
  */
 const BUSY_GAP_MS = 25
+/** Replaces `BUSY_GAP_MS` after a delta without keys, as in a flood of a state machine's commands. */
+const KEYLESS_GAP_MS = 100
 /**
  * The store counts as busy once `BUSY_ENTRIES_MIN` log entries in a row have come at a rate above
  * `BUSY_ENTRIES_PER_MS`.
@@ -300,7 +302,8 @@ export class CacheFiller {
     const atLeast = newlyReadRows.length === 0 ? next : last + 1
     const { to, parts } = buildDelta(all, header.only, { last, atLeast })
 
-    this.#adjustGap(to - index, to === last)
+    const busyGapMs = parts.some(ops => ops.length > 0) ? BUSY_GAP_MS : KEYLESS_GAP_MS
+    this.#adjustGap(to - index, to === last ? busyGapMs : GAP_MS)
     if (to === last) this.#knownAt = this.#lastUpToDateAt()
     const knownAt = this.#knownAt
 
@@ -319,15 +322,14 @@ export class CacheFiller {
 
   /**
    * Lengthens the pause between deltas while log entries come fast.
-   * @param isComplete false if the delta was full and further entries are waiting, in which case
-   * the pause stays short
+   * @param busyGapMs the longer pause. It stays short if the delta was full and further entries are waiting
    */
-  #adjustGap(entries: number, isComplete: boolean): void {
+  #adjustGap(entries: number, busyGapMs: number): void {
     const now = this.#options.clock.now()
     const isFast = entries > BUSY_ENTRIES_PER_MS * (now - this.#lastDeltaAt)
     this.#lastDeltaAt = now
     this.#busyEntries = isFast ? this.#busyEntries + entries : 0
-    this.#gapMs = isComplete && this.#busyEntries >= BUSY_ENTRIES_MIN ? BUSY_GAP_MS : GAP_MS
+    this.#gapMs = this.#busyEntries >= BUSY_ENTRIES_MIN ? busyGapMs : GAP_MS
   }
 
   /** Returns the changes to send, or null if nginx's copy cannot be continued from this index. */

@@ -141,6 +141,25 @@ t.test('under 1,000 writes a second the full copy ends, and about 40 batches fol
   await stop(made)
 })
 
+t.test('1,000 entries a second without keys take about 10 batches', async t => {
+  const made = setUp()
+  const flood = async (ms: number) => {
+    for (let at = 0; at < ms; at++) {
+      made.apply(false)
+      await made.pass(1)
+    }
+  }
+  await flood(100)
+  const before = made.filler.status().batches
+  await flood(1_000)
+  t.ok(made.filler.status().batches - before <= 11)
+  made.apply(true)
+  const index = made.applied()
+  await flood(102)
+  t.ok((made.cachedIndex() ?? 0) >= index, 'a key among them arrives within 100 ms')
+  await stop(made)
+})
+
 t.test('250 writes a second share batches, and 100 do not', async t => {
   const batchesOf = async (everyMs: number): Promise<number> => {
     const made = setUp()
