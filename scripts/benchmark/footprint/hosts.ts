@@ -70,7 +70,8 @@ export class Hosts {
     ])
     const file = join(this.#session.directory, 'sites.json')
     writeFileSync(file, JSON.stringify({ name: 'bench', sites: Object.fromEntries(sites) }))
-    await command(this.node, ['apply', file, '--yes', '--timeout', `${APPLY_SECONDS}`])
+    const patience = ['--timeout', '--wait'].flatMap(flag => [flag, `${APPLY_SECONDS}`])
+    await command(this.node, ['apply', file, '--yes', ...patience])
     await compile(this.fleet, [])
   }
 

@@ -45,12 +45,13 @@ type Listener = { readonly [Key in 'tcp' | 'off' | 'tls']?: unknown }
 
 /**
  * Waits while a change or a certificate of these sites is pending, and returns their last status.
+ * @param askedMs the option `--wait`, which shortens or lengthens the wait
  * @param known the status of the sites, if the leader has already waited for them during a write
  */
 export async function awaitSites(
   context: Context,
   names: readonly string[],
-  timeoutMs = WAIT_MS,
+  askedMs: number | undefined,
   known?: readonly SiteStatus[],
 ): Promise<readonly SiteStatus[]> {
   // If the leader has already waited for the gateways, their grace period counts as used up.
@@ -63,7 +64,8 @@ export async function awaitSites(
   }
 
   // The policy says how long to wait for a gateway that is behind.
-  const policy = withTimeout(POLICIES.site, names.length * MS_PER_SITE)
+  const policy = withTimeout(POLICIES.site, names.length * MS_PER_SITE, askedMs ?? 0)
+  const timeoutMs = askedMs ?? WAIT_MS
   const waitMsFor = (site: SiteStatus): number => Math.min(timeoutMs, waitMsOf(site, policy))
   let sawCertificateOrder = false
   let hasPrintedNotice = context.json

@@ -94,6 +94,16 @@ for (const [name, command] of Object.entries(COMMANDS)) {
   else longTest(name, test)
 }
 
+t.test('--wait shortens or lengthens the wait for a gateway', async t => {
+  for (const command of [COMMANDS['site-set'], COMMANDS.apply])
+    for (const seconds of [10, 300]) {
+      respond = Object.fromEntries(agents)['reload pending']()
+      const result = await resultOf(`${command} --wait ${seconds}`)
+      const waited = Number(/^ {2}exit 3 after ([\d.]+) s/.exec(result)?.[1])
+      t.ok(Math.abs(waited - seconds) <= 3, `${command} --wait ${seconds}: ${waited} s`)
+    }
+})
+
 t.test('cert-remove', t => check(t, 'cert-remove', 'cert remove shop.example', CERTIFICATE_STATES))
 
 t.test('config-sync-rollback', t =>
