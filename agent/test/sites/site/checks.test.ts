@@ -255,6 +255,16 @@ t.test('sites that already share their PHP settings can be changed', async t => 
   t.match(exported, { code: STORED, stderr: 'also changes' }, 'and copied to a new cluster')
 })
 
+t.test('a link to a socket is the same php-fpm', async t => {
+  writeFileSync(join(application, 'php8.sock'), '')
+  symlinkSync('php8.sock', join(application, 'php.sock'))
+  const set = (name: string, rest: string) =>
+    cli(`site set ${name} --no-tls --directory ${application} --php unix:${rest}`.split(' '))
+  await set('real.example', `${application}/php8.sock --param PHP_VALUE=a=1 --force`)
+  const stderr = 'PHP_VALUE of real.example also changes linked.example'
+  t.match(await set('linked.example', `${application}/php.sock`), { code: 1, stderr })
+})
+
 t.test('no recipe has a finding, also beside all others', async t => {
   const all = RECIPE_NAMES.map(readRecipe).join('---\n')
   t.strictSame(await findingsOf(['apply', '-', '--check'], all), [])

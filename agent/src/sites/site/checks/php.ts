@@ -3,6 +3,8 @@
  * through a shared php-fpm, and a directory that php-fpm does not have.
  */
 
+import { realpathSync } from 'node:fs'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import type { GuardContext } from '../../changes/guards/guard.ts'
 import { SCRIPT_UNKNOWN } from '../../model/pools/details.ts'
 import type { ResolvedLocation } from '../../model/sites/locations.ts'
@@ -71,7 +73,7 @@ const SHARED_SETTINGS: SiteCheck = {
 function findSettingLeak(address: string, use: FpmUse, context: GuardContext): Remark | undefined {
   const remedy =
     'give each site a php-fpm pool with its own address, or put the settings into a .user.ini file'
-  for (const other of fpmUsesByAddress(context).get(address) ?? []) {
+  for (const other of fpmUsesByAddress(context).get(withoutLinks(address)) ?? []) {
     const areOnOtherGateways = use.group && other.group && use.group !== other.group
     const param = INI_PARAMS.find(
       name => (use.params?.[name] ?? '') !== (other.params?.[name] ?? ''),
@@ -100,7 +102,7 @@ function fpmUsesByAddress(context: GuardContext): UsesByAddress {
     const { group } = rule
     for (const [, location] of locationsOf(rule)) {
       const settings = INI_PARAMS.map(name => location.params?.[name])
-      for (const address of addressesOf(location, context)) {
+      for (const address of addressesOf(location, context).map(withoutLinks)) {
         const key = JSON.stringify([address, group, settings])
         const sites = listed.get(key) ?? new Set()
         if (sites.size === 2 || sites.has(site)) continue
@@ -113,6 +115,12 @@ function fpmUsesByAddress(context: GuardContext): UsesByAddress {
   }
   usesByContext.set(context, uses)
   return uses
+}
+
+/** Debian's `/run/php/php-fpm.sock` is a link to the socket of one version. This host's links stand for those of all gateways. */
+function withoutLinks(address: string): string {
+  const real = address.startsWith('unix:') && parsedOrNull(() => realpathSync(address.slice(5)))
+  return real ? `unix:${real}` : address
 }
 
 function addressesOf(location: SiteLocation, context: GuardContext): string[] {
