@@ -233,6 +233,14 @@ t.test('code that claims another name gets neither data nor secrets', { skip }, 
     stderr: /calls itself "bank", but its source says "shop".*--name bank/,
   })
   t.match(await deploy('admin', renamed('stall'), '--name', 'stall', '--dry-run'), { code: 0 })
+  save('base.js', "export default { name: 'shop', migrations: [], commands: {} }")
+  const ofParts = (wrapper: string) => `import { defineMachine } from 'raft-nginx/machine'
+    import base from './base.js'
+    export default ${wrapper}(defineMachine({ ...base, name: 'staging' }))`
+  t.match(await deploy('admin', ofParts(''), '--dry-run'), { code: 0, stdout: 'staging' })
+  save('base.js', "export default { ['migrations']: [], ...{ commands: {} } }")
+  const wrapped = ofParts("(machine => ({ ...machine, name: 'bank' }))")
+  t.match(await deploy('admin', wrapped, '--dry-run'), { code: 1, stderr: 'source says "staging"' })
 
   const inMemory = machineOf(
     'shop-counter',

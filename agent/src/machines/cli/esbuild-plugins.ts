@@ -124,7 +124,7 @@ export interface Found {
 }
 
 /** Only such a source is worth parsing. */
-const MAY_HAVE_FIELDS_OR_TIMERS = /\b(?:assets|migrations)\b|\bafter\s*\(/
+const MAY_HAVE_FIELDS_OR_TIMERS = /\b(?:assets|migrations|defineMachine)\b|\bafter\s*\(/
 
 /** Reads the user's files as editors save them. esbuild itself knows only UTF-8, and replaces other bytes in silence. */
 export function editorsText(found: Found): Plugin {
