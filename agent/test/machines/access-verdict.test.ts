@@ -26,6 +26,11 @@ const REFUSING = [
   { granted: false },
   { user: null },
   { rows: [] },
+  { 'X-Owner': null },
+  { 'X-Owner': '' },
+  { errors: ['x'] },
+  { denied: true },
+  { user: 'x', isBanned: 1 },
 ]
 
 const ADMITTING = [
@@ -40,7 +45,9 @@ const ADMITTING = [
   { error: null },
   { 'count(*)': 1 },
   { 'X-Owner': 0 },
-  { 'X-Owner': null },
+  { errors: [] },
+  { denied: false },
+  { user: 'x', revoked: 0 },
   { 'RateLimit-Remaining': 0 },
 ]
 

@@ -17,6 +17,8 @@ import { realNow } from './real-clocks.ts'
 
 /** A field with such a name decides, whatever else the result has. */
 const VERDICT_FIELD = /^(?:is_?)?(?:ok|success|valid|allow|allowed|authorized|authenticated)$/i
+/** A field with such a name refuses unless it is empty. */
+const OBJECTION_FIELD = /^(?:is_?)?(?:errors?|denied|banned|blocked|forbidden|revoked)$/i
 /** nginx has 32 KiB for the head of the response, which may also have these headers a second time, and a refusal's body. */
 const FIELDS_BYTES_MAX = 8 * 1024
 /** nginx would remove a space at either end, and so make "admin " the user "admin". */
@@ -76,9 +78,9 @@ function refusalIn(result: unknown, names: readonly string[]): string | null {
   if (!isPlainObject(result)) return null
   const fields = Object.entries(result)
   const refusing = fields.find(([field, value]) => {
-    if (field === 'error') return !isEmpty(value)
+    if (OBJECTION_FIELD.test(field)) return !isEmpty(value)
     // A row such as that of `SELECT count(*)` has one field. A header's value may be 0.
-    const isOnly = fields.length === 1 && !isHeader(field.toLowerCase(), names)
+    const isOnly = fields.length === 1 && !(value === 0 && isHeader(field.toLowerCase(), names))
     const isOfRun = field === 'changes' && 'lastInsertRowid' in result
     return isEmpty(value) && (isOnly || isOfRun || VERDICT_FIELD.test(field))
   })
