@@ -130,7 +130,7 @@ t.test('the whole log is replayed, and the rest is named', async t => {
     '/var/www/lost-shop of shop.example (not on this host)',
     'server.address = "10.9.9.9:8185"',
     'gw1 (region=eu)',
-    'add --structure to each join',
+    'add --config-sync to each join',
     'It admits 2 voters',
   ])
     t.match(stdout, part)
@@ -190,6 +190,12 @@ t.test('--at revives no token that was revoked later', async t => {
   const early = await restored(...at(2))
   t.strictSame(early.tokens, ['kept', 'narrowed'])
   t.match(early.stdout, /log entry 2,.*\n.*are left out: stolen\n.*earlier rights: narrowed\n/)
+  t.notMatch(early.stdout, 'no admin token')
+  const rotation = encodeCommand({ kind: 'transaction', operations: [TOKENS.delete('kept')] })
+  await writer.log([commandAt(5, timeOf(5), rotation)], timeOf(5))
+  const rotated = await restored(...at(3))
+  t.strictSame(rotated.tokens, ['narrowed'])
+  t.match(rotated.stdout, /no admin token is left.*acl-bootstrap-reset/)
   truncateSync(rest, 300)
   const damaged = await restored(...at(2))
   t.strictSame(damaged.tokens, ['kept', 'narrowed', 'stolen'])

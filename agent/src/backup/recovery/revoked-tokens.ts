@@ -12,6 +12,9 @@ import type { Replay } from './replay.ts'
 import { listLine } from './report-text.ts'
 import { type ReplayOptions, type ReplayResult, replaySeries } from './sources.ts'
 
+const NO_ADMIN_LEFT =
+  'no admin token is left. If commands ask for one, create an empty file acl-bootstrap-reset in the raft_dir of the leader, and run "raft-nginx acl bootstrap" there'
+
 /**
  * Deletes from `replay` the tokens that the end of the series lacks.
  * @param options its `directory` is made, and deleted again
@@ -42,21 +45,28 @@ export async function dropRevokedTokens(
       await replay.execute(encodeCommand({ kind: 'transaction', operations }))
     } else if (last.get(accessor)?.index !== index) changed.push(name)
   }
+  const admins = [...tokens].filter(([, { isAdmin }]) => isAdmin)
+  const hasLostAdmins = admins.length > 0 && admins.every(([accessor]) => !last.has(accessor))
   return [
     ...listLine('these tokens were revoked or have expired later, and are left out', revoked),
     ...listLine('these tokens were changed later, and have their earlier rights', changed),
+    ...(hasLostAdmins ? [NO_ADMIN_LEFT] : []),
   ]
 }
 
 /** Maps each token's accessor to its name, and to the log index of its last change. */
-type Tokens = Map<string, { readonly name: string; readonly index: number }>
+type Tokens = Map<
+  string,
+  { readonly name: string; readonly index: number; readonly isAdmin: boolean }
+>
 
 async function tokensIn({ configured }: Replay): Promise<Tokens> {
   const records = configured.kind === 'keys' ? await TOKEN_RECORDS.all(configured.stateMachine) : []
   return new Map(
     records.map(record => {
       const { id, index } = record
-      return [id, { name: record.checked(storedToken)?.name || id, index }]
+      const token = record.checked(storedToken)
+      return [id, { name: token?.name || id, index, isAdmin: token?.role === 'admin' }]
     }),
   )
 }

@@ -66,7 +66,7 @@ interface InitOutcome extends NodeOutcome {
   readonly restored?: Recovered['report']
 }
 
-const CONFIG_SYNC_NOTE = 'the cluster uses config sync: add --structure to each join'
+const CONFIG_SYNC_NOTE = 'the cluster uses config sync: add --config-sync to each join'
 /**
  * A backup may have keys below `nginx/` without saying whether config sync was on. The operator must then decide. If
  * the keys are files of config sync but are treated as ordinary keys, clients can read the private keys in them. If
@@ -268,7 +268,7 @@ export interface Origin {
 const NEW_CLUSTER_NOTES = [
   'point the DNS names of your sites, your load balancer and your clients at the new hosts',
   'the cluster has a new CA: old members, join tokens and contexts do not work',
-  'tokens and keys are as in the backup: repeat each "acl" command and each "rotate" that came later, or was under way',
+  'repeat each "acl" command and each "rotate" that came after the restored time, or was under way',
 ]
 
 function originFile({ from, at }: Origin): HostFile {
