@@ -65,8 +65,8 @@ export function printResult(
  * Whether a command that writes may print stored content, which may be a secret: only at a terminal
  * or in a preview. The output of a script may end up in a log.
  */
-export function mayShowContent({ preview, stderr, json }: Context): boolean {
-  return preview || (stderr.isTTY === true && !json)
+export function mayShowContent({ preview, stdout, stderr, json }: Context): boolean {
+  return preview || (stdout.isTTY === true && stderr.isTTY === true && !json)
 }
 
 /** Its requests share their connections. For each new local one, the agent would search the host's sockets for its user. */

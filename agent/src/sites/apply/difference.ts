@@ -28,11 +28,9 @@ const VALUE_CHARS_MAX = 200
  * in a CI log.
  */
 const HIDDEN_VALUE_FIELDS = /(?:^|\.)(?:users\.|requestHeaders\.|params\.|ca$|page$)/
-/** A part of these fields may be secret: the query of a URL, or the value of a condition. */
-const PARTLY_HIDDEN_FIELDS = /(?<=^|\.)(?:url|check(?:\.path)?|header|cookie|match)$/
 
-/** An entry's fields as text, by names such as `check.path`. */
-type FieldTexts = ReadonlyMap<string, string>
+/** An entry's fields as text, by names such as `check.path`. `shown` lacks the secrets. */
+type FieldTexts = Record<'whole' | 'shown', ReadonlyMap<string, string>>
 
 export interface Difference {
   readonly kind: string
@@ -80,11 +78,11 @@ function fieldChanges(
   after: FieldTexts,
   action: Difference['action'],
 ): string[] {
-  const names = [...new Set([...after.keys(), ...before.keys()])]
+  const names = [...new Set([...after.whole.keys(), ...before.whole.keys()])]
   return names.flatMap(name => {
-    const old = before.get(name)
-    const current = after.get(name)
-    if (old === current) return []
+    if (before.whole.get(name) === after.whole.get(name)) return []
+    const old = before.shown.get(name)
+    const current = after.shown.get(name)
     if (action !== 'change') return `${name} ${valueText(name, old ?? current)}`
     const from = valueText(name, old)
     const to = valueText(name, current)
@@ -95,15 +93,13 @@ function fieldChanges(
 function valueText(name: string, value: string | undefined): string {
   if (value === undefined) return 'none'
   if (HIDDEN_VALUE_FIELDS.test(name)) return '(not shown)'
-  const [field] = PARTLY_HIDDEN_FIELDS.exec(name) ?? []
-  const text = field ? (maskSecrets({ [field]: value })[field] as string) : value
-  return text.length > VALUE_CHARS_MAX ? `${text.slice(0, VALUE_CHARS_MAX)}…` : text || '""'
+  return value.length > VALUE_CHARS_MAX ? `${value.slice(0, VALUE_CHARS_MAX)}…` : value || '""'
 }
 
 /** Returns an entry's fields as strings. Nested fields get names such as `check.path`. */
 function fieldTextsOf({ section, id }: Step, stored: RulesByKind): FieldTexts {
   const entry = stored(section.kind.name).get(id)
-  if (entry === undefined) return new Map()
+  if (entry === undefined) return { whole: new Map(), shown: new Map() }
   // `declaredForm` returns the rule as a file would write it, without defaults.
   const { paths = [], ...fields } = declaredForm(section, entry, stored) as SiteSpec
 
@@ -117,13 +113,14 @@ function fieldTextsOf({ section, id }: Step, stored: RulesByKind): FieldTexts {
   // shown as a field too.
   const order = matcherKeys({ paths })
   const outOfService = section.kind.name === 'pool' ? backendsOutOfService(entry.rule) : []
-  const all = {
-    ...fields,
-    ...Object.fromEntries(byPath),
+  const declared = { ...fields, ...Object.fromEntries(byPath) }
+  const derived = {
     ...(order.length > 1 && { order }),
     ...(outOfService.length > 0 && { states: outOfService }),
   }
-  return new Map(Object.entries(all).flatMap(flattenField))
+  const textsOf = (own: object): Map<string, string> =>
+    new Map(Object.entries({ ...own, ...derived }).flatMap(flattenField))
+  return { whole: textsOf(declared), shown: textsOf(maskSecrets(declared)) }
 }
 
 function flattenField([name, value]: [string, unknown]): [string, string][] {

@@ -14,6 +14,7 @@ import { activeLines } from '../../types/gateways/progress-text.ts'
 import { SITES_PATH, type SiteInfo, type SiteList } from '../model/sites/api-types.ts'
 import { commandLine, settingLines } from '../model/sites/command-words.ts'
 import { siteVerdict } from '../model/sites/gateways.ts'
+import { shownChange, undoCommand } from './cli/changed.ts'
 import { siteStatusLines, siteTable } from './cli/report.ts'
 import { parseName, readSite, writeSite } from './cli/requests.ts'
 import { addSetCommand } from './cli/set-command.ts'
@@ -123,18 +124,14 @@ async function removeSite(
 
   const changed = await writeSite(context, name, { keep })
   // A spec lacks the states of the backends, the pools' settings and the canaries, so only the
-  // history restores the whole site. A staged removal gets its number when the rollout ends.
-  const undo =
-    changed.change === undefined
-      ? `raft-nginx undo NUMBER, with the number that "raft-nginx log site ${name}" shows`
-      : `raft-nginx undo ${changed.change}`
+  // history restores the whole site.
   const lines = [
     // `did` returns `removed`, or `would remove` in a preview.
     `${did(context, 'remove')} site ${name}: ${summary}`,
-    ...(context.preview ? [] : [`to undo this: ${undo}`]),
+    ...(context.preview ? [] : [`to undo this: ${undoCommand(changed)}`]),
   ]
   if (!context.json) context.checks.warn(changed.warnings)
-  reportChange(context, { summary: lines, json: changed })
+  reportChange(context, { summary: lines, json: shownChange(context, changed) })
 
   // If the removal was rolled out in stages, the leader's response does not say which gateways have
   // it. `awaitRemoval` then asks all gateways.

@@ -259,7 +259,10 @@ async function revert(
   })
   checks.warn(messagesOf(findings))
 
-  const report = { summary: revertedLines(context, result, what), json: result }
+  const shown = mayShowContent(context)
+    ? result
+    : { ...result, objects: result.objects.map(forScript) }
+  const report = { summary: revertedLines(context, shown, what), json: shown }
   if (context.preview) return reportChange(context, report)
   const written = result.objects.map(({ kind, id, after }) => ({ kind, id, rule: after }))
   // The old and new versions of the rules show which groups of gateways are affected.
@@ -343,7 +346,8 @@ function changeLines(change: Change): string[] {
 
 /** Leaves out what does not belong in a script's log: the secrets of a rule, and the lines of a file. */
 function forScript({ before, after, ...rest }: ChangedObject): ChangedObject {
-  const withoutPatch = (fields: typeof before): typeof before => fields && { ...fields, patch: '' }
+  const withoutPatch = (fields: typeof before): typeof before =>
+    fields && 'patch' in fields ? { ...fields, patch: '' } : fields
   return withoutSecrets({ ...rest, before: withoutPatch(before), after: withoutPatch(after) })
 }
 
@@ -351,14 +355,14 @@ function forScript({ before, after, ...rest }: ChangedObject): ChangedObject {
  * Returns the lines that report an undo or a rollback, or its preview.
  * @param what names what was taken back, such as `change 412`
  */
-export function revertedLines(context: Context, result: Reverted, what: string): string[] {
+function revertedLines(context: Context, result: Reverted, what: string): string[] {
   const { preview } = context
   // `change` is the number of the new change. `left` has a sentence for each object that stays as
   // it is.
   const { change, total, counts, left } = result
   if (total === 0) return [`unchanged: nothing is left to undo of ${what}`, ...left]
   const objects = preview ? result.objects : result.objects.slice(0, RESTORED_SHOWN)
-  const lines = (mayShowContent(context) ? objects : objects.map(forScript)).flatMap(objectLines)
+  const lines = objects.flatMap(objectLines)
   const end = change === undefined ? '' : `. This is change ${change}`
   return [
     ...firstLines(lines, lines.length, total - objects.length),

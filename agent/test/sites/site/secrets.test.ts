@@ -143,11 +143,14 @@ sites:
     php: [127.0.0.1:1]
     check: /up?k=${secret}
     params: { DB_PASSWORD: ${secret} }
-    access: { service: { url: 'http://127.0.0.1:2/ok?k=${secret}' } }
+    access: { service: { url: 'http://127.0.0.1:2/ok?k=${secret}', signIn: 'https://b.example/in?k=${secret}' } }
+    paths: [{ path: /old, redirect: 'https://b.example/?k=${secret}' }]
 pools:
   web: { servers: [127.0.0.1:1], check: { path: '/up?k=${secret}' } }
   next: [127.0.0.1:2]
 rules:
+  redirect:
+    a.example/gone: { to: '/new?k=${secret}' }
   canary:
     web: { to: next, header: X-Beta=${secret}, cookie: beta=${secret} }
   limit:
@@ -172,6 +175,9 @@ t.test('site set shows secrets only at a terminal and in a preview', async t => 
     ['--request-header X-Key:SECRET2', false, 'X-Key is replaced'],
     ['--request-header X-Key:SECRET3 --preview', false, 'X-Key SECRET2 → SECRET3'],
     ['--request-header X-Key:SECRET4', true, 'X-Key SECRET2 → SECRET4'],
+    ['--request-header X-Key:SECRET5 --json', false, '"X-Key":"(hidden)"'],
+    ['--to 127.0.0.1:2 --request-header X-Key:SECRET6', false, 'to undo this: raft-nginx undo '],
+    ['--to 127.0.0.1:1 --request-header X-Key:SECRET7', true, 'X-Key: SECRET6'],
     ['--unset request-header:X-Key', false, 'X-Key (hidden) → none'],
   ] as const) {
     const words = `site set a.example --force --wait 0.1 ${flags}`.split(' ')
@@ -179,4 +185,8 @@ t.test('site set shows secrets only at a terminal and in a preview', async t => 
     t.match(stdout, line)
     t.equal((stdout + stderr).includes('SECRET'), line.includes('SECRET'), flags)
   }
+  const cli = (line: string) => run(['-e', base, ...line.split(' ')])
+  await cli('site set a.example --force --wait 0.1 --request-header X-Key:SECRET8')
+  const { stdout } = await cli('site remove a.example --yes --json')
+  t.match(JSON.parse(stdout).before.requestHeaders, { 'X-Key': '(hidden)' })
 })

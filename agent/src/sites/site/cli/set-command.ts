@@ -15,10 +15,11 @@ import { retryOnConflict } from '../../changes/cli/submit.ts'
 import { withInheritanceStated } from '../../model/sites/access.ts'
 import type { SiteChanged } from '../../model/sites/api-types.ts'
 import type { AccountBinding } from '../../model/sites/certificate.ts'
-import { changeLines, commandLine, settingLines } from '../../model/sites/command-words.ts'
+import { commandLine } from '../../model/sites/command-words.ts'
 import { locationsOf } from '../../model/sites/parts.ts'
-import { maskSecrets } from '../../model/sites/secrets.ts'
+import { secretsIn } from '../../model/sites/secrets.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
+import { shownChange, undoCommand } from './changed.ts'
 import { editSpec } from './edit.ts'
 import { addSiteFlags, type FlagStep, readInputs } from './options.ts'
 import { siteStatusLines } from './report.ts'
@@ -137,17 +138,11 @@ async function awaitAndReport(
   // the backends.
   const site = { ...changed.site, ...status, pools: changed.site.pools }
 
-  const undo =
-    !preview && before && removesBackend(before, site.spec)
-      ? [`to undo this: ${commandLine(name, before, site.spec)}`]
-      : []
-  const changes = mayShowContent(context)
-    ? changed.changes
-    : maskedChanges(before, changed.site.spec)
+  const shown = shownChange(context, changed)
   const summary = [
-    ...headlineOf(context, { ...changed, changes }),
+    ...headlineOf(context, shown),
     ...siteStatusLines(site, { isPreview: preview }),
-    ...undo,
+    ...undoLines(context, changed, site.spec),
   ]
   if (!context.json) context.checks.warn(warningLines(changed))
   const isNewlyServed = changed.result === 'added' && !preview && site.gateways.serving > 0
@@ -155,7 +150,11 @@ async function awaitAndReport(
   reportChange(context, {
     summary,
     // `lacking` lists the gateways that do not serve the change yet.
-    json: { ...changed, site, lacking: preview ? [] : site.gateways.lacking },
+    json: {
+      ...shown,
+      site: { ...site, spec: shown.site?.spec },
+      lacking: preview ? [] : site.gateways.lacking,
+    },
   })
 
   if (preview) return
@@ -168,8 +167,11 @@ async function awaitAndReport(
   await awaitTlsPorts(context, [[before, site.spec]])
 }
 
-function maskedChanges(before: SiteSpec | null, after: SiteSpec): string[] {
-  return before ? changeLines(before, after, maskSecrets) : settingLines(maskSecrets(after))
+function undoLines(context: Context, changed: SiteChanged, after: SiteSpec): string[] {
+  const { name, before } = changed
+  if (context.preview || before === null || !removesBackend(before, after)) return []
+  const mayRepeat = mayShowContent(context) || secretsIn(before).length === 0
+  return [`to undo this: ${mayRepeat ? commandLine(name, before, after) : undoCommand(changed)}`]
 }
 
 /** Returns the first lines of the output, which list the changes. They share a line if they fit. */
