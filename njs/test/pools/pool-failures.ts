@@ -1,5 +1,6 @@
 /** Pools while servers, nginx and agents fail. */
 import type { Test } from 'tap'
+import { signalGroup } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import type { AgentNode } from '../gateway/agent-cluster.ts'
 import { freePort, Nginx } from '../gateway/mock-cluster.ts'
@@ -76,8 +77,8 @@ export async function restarts(t: Test, fleet: PoolFleet): Promise<void> {
   const { nginx, agent, prefix, port } = fleet.nodes[1] as AgentNode
   await nginx.reload()
   t.equal(await fleet.answers(1, 4), 'aabb', 'after a reload')
-  if (fleet.isCompiled) agent.kill('SIGSTOP')
-  t.teardown(() => agent.kill('SIGCONT'))
+  if (fleet.isCompiled) signalGroup(agent.pid, 'SIGSTOP')
+  t.teardown(() => signalGroup(agent.pid, 'SIGCONT'))
   await nginx.stop()
   const restarted = await Nginx.start(prefix, port)
   fleet.scope.teardown(() => restarted.stop())

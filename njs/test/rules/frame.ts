@@ -1,5 +1,6 @@
 import type { Test } from 'tap'
 import { startAgent } from '../../../scripts/lib/agent-server.ts'
+import { signalGroup } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { postKeys } from '../gateway/agent-cluster.ts'
 import { Nginx } from '../gateway/mock-cluster.ts'
@@ -139,13 +140,14 @@ async function restarts(t: Test, { nodes: [, node], run, cli, visit }: Sites): P
   const { agent } = node
   let { nginx } = node
   t.teardown(() => nginx.stop())
-  agent.kill('SIGSTOP')
+  // The site manager, a child of the agent, would give nginx the rules again.
+  signalGroup(agent.pid, 'SIGSTOP')
   await nginx.stop()
   nginx = await Nginx.start(node.prefix, node.port)
   t.equal(await statuses(), '503 503 503 503 503 503', 'nginx knows nothing')
   t.equal((await visit('open/guarded')).status, 200, 'a site that prefers to stay open')
   t.not((await visit('cache/')).body, (await visit('cache/')).body, 'the cache is not used')
-  agent.kill('SIGCONT')
+  signalGroup(agent.pid, 'SIGCONT')
   await until('nginx has the rules again', async () => (await statuses()) === inForce)
 
   await agent.end()
