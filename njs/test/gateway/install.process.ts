@@ -60,7 +60,7 @@ async function createHost(t: Test) {
   mkdirSync(path.join(root, 'mine'))
   writeFileSync(path.join(root, 'mine/secret'), 's'.repeat(32), { mode: 0o600 })
   const settings = { nodes: [node], log: { level: 'error' }, peer_secret_file: 'mine/secret' }
-  writeFileSync(config, JSON.stringify(settings))
+  writeFileSync(config, JSON.stringify({ ...settings, anonymous_access: true }))
   const install = (...args: string[]) => {
     const loader = path.join(ROOT, 'node_modules/tsx/dist/loader.mjs')
     const own = ['--root', root, '--nginx', NGINX, '--site', site, ...args]
@@ -71,13 +71,14 @@ async function createHost(t: Test) {
   return { root, nginx, port, site, config, install }
 }
 
-/** Names and texts of all files, without logs, files that nginx creates, and the lock beside its pid file. */
+/** Names and texts of all files, without logs, the agent's signs of life, files that nginx creates, and the lock beside its pid file. */
 function contents(root: string): ReadonlyMap<string, string> {
   const entries = readdirSync(root, { recursive: true, withFileTypes: true })
   const files = entries.filter(entry => entry.isFile() && !/usr\/share/.test(entry.parentPath))
   const names = files.map(entry => path.join(entry.parentPath, entry.name)).sort()
   const kept = names.filter(
-    name => !/logs\/|nginx\.pid(?:\.reload)?$|\.hour$|raft-nginx-cache|data\/|lib\//.test(name),
+    name =>
+      !/logs\/|nginx\.pid(?:\.reload)?$|\.hour$|\.signs\/|raft-nginx-cache|data\/|lib\//.test(name),
   )
   return new Map(kept.map(name => [path.relative(root, name), readFileSync(name, 'utf8')]))
 }
