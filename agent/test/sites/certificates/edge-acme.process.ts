@@ -330,7 +330,7 @@ test('no file and no route has a private key', async (t, node) => {
     cluster.nodes.map(({ id }) => `${id}/data/certificates.key`),
   )
   await must('kv', 'put', 'own', 'value')
-  const keys = await (await fetch(`${gatewayUrl(node)}/v1/kv/?keys`)).json()
+  const keys = await (await fetch(`${agentUrl(node)}/v1/kv/?keys`)).json()
   t.strictSame(keys, sized(['own'], ['names', 'own']))
   t.notOk((await fetch(`${gatewayUrl(node)}/v1/certificates`)).ok)
   const asked = await fetch(`${agentUrl(node)}/v1/certificates/store-key`, { method: 'POST' })

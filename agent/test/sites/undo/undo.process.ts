@@ -65,7 +65,7 @@ longTest('an operator without a token sees the lines of a file, also in a previe
   if (process.getuid?.() === 0) {
     const url = `${agentUrl(follower)}/v1/changes/undo?change=${number}`
     const reply = execFileSync('curl', ['-qs', url], { uid: NOBODY, encoding: 'utf8' })
-    t.match(reply, 'NOT_AN_OPERATOR', 'other users do not')
+    t.match(JSON.parse(reply), { status: 401, code: 'TOKEN_NEEDED' }, 'other users do not')
   }
   await does(`undo ${number}`)
   t.match(await does('kv show nginx/files/note.txt'), 'old')
