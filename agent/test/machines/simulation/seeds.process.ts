@@ -1,3 +1,5 @@
+// runs: an-hour
+
 /** Runs the simulation of requests: the same seeds in every run, and at full size 100,000 more new ones. */
 import { join } from 'node:path'
 import t from 'tap'
