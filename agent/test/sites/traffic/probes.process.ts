@@ -60,11 +60,12 @@ t.test('probes', { timeout: TIMEOUT_MS }, async t => {
       if (name !== 'client.example') t.equal(await probe('http', name), null, `http://${name}`)
     }
     t.strictSame(received, [])
-    for (const scheme of ['http', 'https'] as const)
-      t.equal(
-        await probeFrontPage(socketOf(scheme), 'cut.example'),
-        'the response breaks off for /',
-      )
+    for (const scheme of ['http', 'https'] as const) {
+      const causes = new Set()
+      for (let turn = 0; turn < 20; turn++)
+        causes.add(await probeFrontPage(socketOf(scheme), 'cut.example'))
+      t.strictSame([...causes], ['the response breaks off for /'], scheme)
+    }
     t.equal(await served.status('http://limit.example/'), 200, 'the limit is not used up')
     const counted = async () => (await get('/metrics')).match(/^\w+site_requests_total.* [1-9].*/gm)
     await until('the visitor is counted', async () => (await counted()) !== null)

@@ -78,9 +78,11 @@ export async function probeFrontPage(socket: ProbeSocket, host: string): Promise
   // The request comes from `PROBE_ADDRESS`, a loopback address whose requests are not counted as
   // traffic.
   const source = { localAddress: PROBE_ADDRESS }
-  const found = await checkOverNewConnection(socket, source, async connection => {
+  const found = await checkOverNewConnection(socket, source, async (connection, signal) => {
     const url = new URL(`${socket.isTls ? 'https' : 'http'}://${host}/`)
     const open = socket.isTls ? startTls(connection, host) : connection
+    // If the request is made during the handshake, Node.js can lose a response that breaks off.
+    if (socket.isTls) await once(open, 'secureConnect', { signal })
     const page = await requestPage(url, { userAgent: USER_AGENT, connect: connectVia(open) })
     const isMissedByLog = page.status < 300 && !page.hasLength && page.bytes > 0
     return page.isBrokenOff && isMissedByLog ? failure : null
