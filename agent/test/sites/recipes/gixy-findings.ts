@@ -33,6 +33,10 @@ const HARMLESS: readonly (readonly [variables: RegExp, why: string])[] = [
     /^(?:raft_upstream|raft_to|raft_pool_pass|raft_min_index|raft_repeated|raft_scheme|rn_retry_to)$/,
     'Our own lines and scripts choose the value.',
   ],
+  [
+    /^rn_sent_url$/,
+    'It begins with the slash of our own rewrite, and its expression admits no white space.',
+  ],
   [/^http_x_raft_socket$/, 'Only the agent can reach the socket of this server.'],
   [
     /^(?:raft_reread_index|rn_first_host|rn_fwd_for|rn_pool_for|rn_appended|rn_trusted\d+s?)$/,

@@ -42,7 +42,9 @@ async function checkWithGixy(t: Test, gateway: Gateway): Promise<void> {
   await t.test('gixy reads them', { skip: missing ?? false }, async t => {
     const args = ['-T', '-q', '-p', gateway.node.prefix, '-c', gateway.path('nginx.conf')]
     const dump = gateway.path('dump.txt')
-    writeFileSync(dump, execFileSync(NGINX, args, { maxBuffer: 2 ** 26, stdio: 'pipe' }))
+    const text = `${execFileSync(NGINX, args, { maxBuffer: 2 ** 26, stdio: 'pipe' })}`
+    // gixy cannot parse possessive quantifiers and atomic groups. Plain ones match all that they do.
+    writeFileSync(dump, text.replaceAll(/(?<=(?:[\])]|\\S)[*+])\+/g, '').replaceAll('(?>', '(?:'))
     const findings = gixyFindings(dump)
     t.ok(
       findings.some(({ config }) => config.includes('wordpress.example')),
