@@ -12,6 +12,7 @@ import {
   comparable,
   fillingExchange,
   fillsCache,
+  isRangeOfHead,
   isStorable,
   PREFIX,
   type Trip,
@@ -147,9 +148,12 @@ class Comparison {
     }
   }
 
-  #direct({ host }: Trip, exchange: Exchange): Promise<Observation> {
-    const route = { address: '127.0.0.1', port: this.#backendPort, host, isHttp2: false }
-    return this.#client.send(route, exchange)
+  async #direct(trip: Trip, exchange: Exchange): Promise<Observation> {
+    const route = { address: '127.0.0.1', port: this.#backendPort, host: trip.host, isHttp2: false }
+    const own = await this.#client.send(route, exchange)
+    if (!isRangeOfHead(trip)) return own
+    const { response } = await this.#client.send(route, { ...exchange, method: 'GET' })
+    return { ...own, response: { ...response, body: own.response.body } }
   }
 
   #through({ host, scheme, variant }: Trip, exchange: Exchange): Promise<Observation> {

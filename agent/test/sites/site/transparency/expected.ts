@@ -61,6 +61,11 @@ export function fillsCache(trip: Trip): boolean {
   return usesCache(trip) && !fieldOf(trip.exchange, 'range')
 }
 
+/** The cache turns HEAD into GET, so the backend heeds a range that it would have ignored. */
+export function isRangeOfHead(trip: Trip): boolean {
+  return usesCache(trip) && trip.exchange.method === 'HEAD' && !fillsCache(trip)
+}
+
 /** The request that a cache sends in order to store the response. */
 export function fillingExchange(exchange: Exchange): Exchange {
   const headers = exchange.headers.filter(([name]) => !VALIDATORS.includes(name.toLowerCase()))
