@@ -50,6 +50,7 @@ const FILES = {
   'http2.conf': HTTP2_TEXT,
   'snippets/raft-nginx/rules.conf': '',
   'snippets/raft-nginx/acme-challenge.conf': '',
+  'snippets/raft-nginx/acme-site.conf': '',
   'snippets/raft-nginx/certificates.conf':
     'ssl_certificate site.pem; ssl_certificate_key site.pem;',
 }
