@@ -9,10 +9,8 @@ import { sized } from '../../tier.ts'
 import { FIXED_SEEDS } from './mutants.ts'
 
 const RUN = join(import.meta.dirname, 'run.ts')
-const DRAWN = { PARTS: sized(0, 10), SEEDS: 10_000 }
+const DRAWN = { PARTS: sized(0, 40), SEEDS: 2_500 }
 const WORKERS = 2
-
-t.setTimeout(2_400_000)
 
 t.test(`${FIXED_SEEDS + DRAWN.PARTS * DRAWN.SEEDS} seeds keep the promises`, async t => {
   const drawn = FIXED_SEEDS + 1 + seedOf(t)
