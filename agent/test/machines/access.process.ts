@@ -206,7 +206,7 @@ t.test("a result's fields become headers", async t => {
       [{ 'X-Owner': 0 }, '0'],
       [{ 'X-Owner': ['a\n'] }, '["a\\n"]'],
       [{ 'X-Owner': longest }, longest],
-      [{ 'X-Owner': null }, 'nobody'],
+      [{ 'X-Owner': null, ok: true }, 'nobody'],
       [{ owner: 'ann' }, 'nobody'],
     ] as const) {
       const page = await follower.visit(url, saying(result, 'X-Says', { 'X-Owner': 'forged' }))
