@@ -24,7 +24,10 @@ const TIMEOUT_MS = 15 * 60_000
 const PATIENCE_MS = 180_000
 const SETTINGS = {
   ...CALM,
+  // Only a node of this checkout gets these settings from the harness.
   allow_machines: true,
+  allow_no_sandbox: true,
+  anonymous_access: true,
   check_interval_sec: 2,
   snapshot: { snapshot_interval_sec: 1, snapshot_threshold: 50 },
   log: { trailing_logs: 100 },
