@@ -54,6 +54,12 @@ const APPENDED_LIST = namedMap('rn_appended', variable('rn_via'), [
   entry('default', TRUSTED_LIST),
 ])
 
+/**
+ * nginx's table of gRPC headers has a fixed size. With all spellings of these names, nginx would warn at each reload. gRPC servers
+ * tell `_` from `-`.
+ */
+const ONE_SPELLING_IN_GRPC = TRUSTED_HEADERS.map(([name]) => name.toLowerCase())
+
 const SPELLINGS_NOTE = comment(
   'Many frameworks read _ in a name as -. These lines remove the spellings by which a visitor could forge the headers above.',
 )
@@ -64,7 +70,10 @@ const SPELLINGS_NOTE = comment(
  */
 export function setHeaders(module: NginxModule, headers: readonly Header[]): Statements {
   const own = lastHeaderByName(headers)
-  const spellings = [...own.keys()].flatMap(name => otherSpellings(name))
+  const exempt = module === 'grpc' ? ONE_SPELLING_IN_GRPC : []
+  const spellings = [...own.keys()].flatMap(name =>
+    exempt.includes(name) ? [] : otherSpellings(name),
+  )
   const removed = spellings.filter(name => !own.has(name)).map((name): Header => [name, REMOVED])
   const removedSpellings = [...lastHeaderByName(removed).values()]
 
