@@ -206,13 +206,19 @@ function hasCrashedTwice(world: World, attempt: LiveAttempt): boolean {
 /** Whether it has called a command after a failure. A new call of its last command takes the place of the failed one. */
 function hasGoneOn({ events, node }: LiveRun): boolean {
   const commands = events.filter(event => event.kind === 'command')
-  return events.some(failure => {
+  return events.some((failure, position) => {
     if (failure.kind !== 'failed') return false
     const at = commands.findIndex(({ call }) => call === failure.call)
     const isAgain = commands.length === at + 2 && commands[at]?.id === commands[at + 1]?.id
     // A follower's later list may reach the leader after a failure of which the route has not yet heard.
     const since = node === 'n1' ? failure.at : (commands[at]?.at ?? 0)
-    return at >= 0 && !isAgain && commands.some(command => command.at > since)
+    // A failure can arrive together with another result, on which the route acts before it has noted the failure.
+    const [result, last] = events.slice(Math.max(0, position - 2), position)
+    const isTied =
+      (result?.kind === 'read' || result?.kind === 'returned') &&
+      last?.kind === 'command' &&
+      last !== commands[at]
+    return at >= 0 && !isAgain && (isTied || commands.some(command => command.at > since))
   })
 }
 
