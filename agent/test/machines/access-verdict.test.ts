@@ -30,6 +30,9 @@ const REFUSING = [
   { 'X-Owner': '' },
   { errors: ['x'] },
   { denied: true },
+  { revoked: null },
+  { denied: false },
+  { errors: [] },
   { user: 'x', isBanned: 1 },
 ]
 
@@ -45,8 +48,7 @@ const ADMITTING = [
   { error: null },
   { 'count(*)': 1 },
   { 'X-Owner': 0 },
-  { errors: [] },
-  { denied: false },
+  { user: 'x', errors: [], denied: false },
   { user: 'x', revoked: 0 },
   { 'RateLimit-Remaining': 0 },
 ]

@@ -78,11 +78,12 @@ function refusalIn(result: unknown, names: readonly string[]): string | null {
   if (!isPlainObject(result)) return null
   const fields = Object.entries(result)
   const refusing = fields.find(([field, value]) => {
-    if (OBJECTION_FIELD.test(field)) return !isEmpty(value)
+    if (!isEmpty(value)) return OBJECTION_FIELD.test(field)
+    if (field === 'error') return false
     // A row such as that of `SELECT count(*)` has one field. A header's value may be 0.
     const isOnly = fields.length === 1 && !(value === 0 && isHeader(field.toLowerCase(), names))
     const isOfRun = field === 'changes' && 'lastInsertRowid' in result
-    return isEmpty(value) && (isOnly || isOfRun || VERDICT_FIELD.test(field))
+    return isOnly || isOfRun || VERDICT_FIELD.test(field)
   })
   return refusing ? `the result's field ${quote(refusing[0])}` : null
 }
