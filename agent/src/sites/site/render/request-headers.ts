@@ -55,10 +55,15 @@ const APPENDED_LIST = namedMap('rn_appended', variable('rn_via'), [
 ])
 
 /**
- * nginx's table of gRPC headers has a fixed size. With all spellings of these names, nginx would warn at each reload. gRPC servers
+ * nginx's table of gRPC headers has a fixed size. With all spellings of the forwarding headers, nginx would warn at each reload. gRPC servers
  * tell `_` from `-`.
  */
-const ONE_SPELLING_IN_GRPC = TRUSTED_HEADERS.map(([name]) => name.toLowerCase())
+function hasOneSpellingInGrpc([name, value]: Header): boolean {
+  // A header to which the site gives a value of its own keeps all spellings.
+  return TRUSTED_HEADERS.some(
+    ([known, passed]) => known === name && (value === passed || value === REMOVED),
+  )
+}
 
 const SPELLINGS_NOTE = comment(
   'Many frameworks read _ in a name as -. These lines remove the spellings by which a visitor could forge the headers above.',
@@ -70,9 +75,8 @@ const SPELLINGS_NOTE = comment(
  */
 export function setHeaders(module: NginxModule, headers: readonly Header[]): Statements {
   const own = lastHeaderByName(headers)
-  const exempt = module === 'grpc' ? ONE_SPELLING_IN_GRPC : []
-  const spellings = [...own.keys()].flatMap(name =>
-    exempt.includes(name) ? [] : otherSpellings(name),
+  const spellings = [...own].flatMap(([name, header]) =>
+    module === 'grpc' && hasOneSpellingInGrpc(header) ? [] : otherSpellings(name),
   )
   const removed = spellings.filter(name => !own.has(name)).map((name): Header => [name, REMOVED])
   const removedSpellings = [...lastHeaderByName(removed).values()]
